@@ -64,6 +64,9 @@ def test_neither_an_archive_nor_a_dropped_collection_keeps_an_empty_node_out(tmp
         second = cluster.add(["--region", "eu"])
         client.admin.command({"psdbReplication": 1, "factor": 1})
         client.admin.command({"psdbPlacement": "shop", "only": "eu"})
+        with client.shop.watch() as stream:
+            client.shop.orders.insert_one({})
+            position = stream.next()["_id"]
         client.shop.orders.insert_one({})
         assert psdb("reshard", "shop.orders", "--shards", "2", "--uri", first.address).returncode == 0
         until(lambda: client.admin.command("psdbStatus")["archive"], "the archive")
@@ -74,6 +77,36 @@ def test_neither_an_archive_nor_a_dropped_collection_keeps_an_empty_node_out(tmp
         client.shop.orders.drop()
         until(second.is_serving, "the join")
         client.shop.orders.insert_one({})
+
+        with pytest.raises(PyMongoError, match="ChangeStreamHistoryLost"), client.shop.watch(resume_after=position) as stream:
+            stream.next()
+        assert "History is lost" in psdb("status", "--uri", first.address).stdout
+        assert psdb("node", "dismiss-loss", second.name, "--uri", first.address).returncode == 0
+        assert "History is lost" not in psdb("status", "--uri", first.address).stdout
+
+        # Later logs get a new archive.
+        with client.shop.watch() as stream:
+            client.shop.orders.insert_one({"_id": "kept"})
+            assert psdb("reshard", "shop.orders", "--shards", "2", "--uri", first.address).returncode == 0
+            until(lambda: client.admin.command("psdbStatus")["archive"], "the next archive")
+            assert stream.next()["documentKey"] == {"_id": "kept"}
+
+
+def test_a_recovered_cluster_does_not_claim_an_address_that_it_has_given_up(tmp_path):
+    with Processes(tmp_path) as processes:
+        first, second = Cluster(processes, PROGRAM, count=2)
+        first.connect().shop.orders.insert_one({})
+        first.kill()
+        second.kill()
+        recover(second)
+        shutil.rmtree(first.data)
+        first.start().connect().blog.posts.insert_one({})
+        # It calls those addresses as soon as it starts.
+        second.stop()
+        second.start().connect().shop.orders.insert_one({})
+        time.sleep(1)
+        with first.connect() as client:
+            assert (client.blog.posts.count_documents({}), client.shop.orders.count_documents({})) == (1, 0)
 
 
 def test_a_recovery_takes_the_directory_of_a_replaced_node(tmp_path):

@@ -118,7 +118,7 @@ enum Action {
         #[command(flatten)]
         target: ServerArgs,
     },
-    /// End the report of the lost writes that a node has set aside. Its former data stays on its disk.
+    /// End the reports of the writes or the history that were lost with a node. Data that it has set aside stays on its disk.
     #[command(after_help = "Examples:\n  psdb node dismiss-loss n1")]
     DismissLoss {
         #[command(flatten)]
@@ -171,6 +171,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             let reply = ask(&target.connect()?, "dismissLoss", &name).await?;
             let folders =
                 Vec::from_iter(reply.get_array("folders").into_iter().flatten().filter_map(Bson::as_str));
+            if folders.is_empty() {
+                return output::say("The report is dismissed");
+            }
             output::say(format!(
                 "The report is dismissed. The former data of {name} stays in {} until you delete it",
                 folders.join(" and ")

@@ -185,6 +185,8 @@ pub struct HealthMonitor {
     started: MonoTime,
     /// Until when the disk counts as hung (`impairment`).
     hangs_until: Mutex<MonoTime>,
+    /// Whether this process has seen that the node has all the data of a node that it has replaced (`readiness`).
+    is_rebuilt: std::sync::atomic::AtomicBool,
 }
 
 impl HealthMonitor {
@@ -206,6 +208,7 @@ impl HealthMonitor {
             memory: Mutex::default(),
             started: cluster.clock.monotonic(),
             hangs_until: Mutex::default(),
+            is_rebuilt: false.into(),
         }
     }
 
@@ -288,7 +291,9 @@ impl HealthMonitor {
             let mut reply = match self.is_removed(&catalog) {
                 true => verdict::of_removed_node(&picture, sightings),
                 false => {
-                    let others = lost_writes::problems(&picture).chain(others.into_iter().flatten());
+                    let others = lost_writes::problems(&picture, sightings)
+                        .into_iter()
+                        .chain(others.into_iter().flatten());
                     verdict::of(&picture, &backups, others, sightings)
                 }
             };

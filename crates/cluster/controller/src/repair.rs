@@ -4,6 +4,9 @@
 //! the damaged replica is set aside, and the catalog places a new one on this node. The leader sends it a snapshot and
 //! then gives it the vote, as after a move. If a majority is only missing because nodes are down, the repair waits.
 //!
+//! A diverged replica is never replaced or removed. It stays stopped until all groups can do without this node. The node then ends with the
+//! replica's fault, after which the server sets the whole data directory aside and reports it.
+//!
 //! Always holds: a replica is set aside only while its group has a majority without it. Its data is removed only when
 //! its successor has all of the shard, or when the current catalog needs no replica of the shard here. A witness counts for
 //! the majority, but the leader must be a copy.
@@ -15,7 +18,7 @@ use std::time::Duration;
 use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
 use catalog::{Catalog, Command, ReplicaPlacement, ReshardStep, ShardPlacement};
-use cluster::peer::{CopyReply, CopyRequest, GroupReport};
+use cluster::peer::{CopyReply, CopyRequest, GroupReport, Quorum};
 use cluster::{Cluster, OperationContext};
 use futures::future::join_all;
 use replica::bugs::Bug;
@@ -105,8 +108,15 @@ impl Repair {
         let catalog = current.unwrap_or_else(|| self.cluster.catalog.copy());
         let answers = self.ask_members(&catalog, damaged).await;
         let (before, now) = (std::mem::take(obstacles), self.cluster.clock.monotonic());
+        if let Some(diverged) = damaged.iter().find(|damage| damage.has_diverged())
+            && is_current
+            && self.is_node_dispensable(&catalog, damaged, &answers)
+        {
+            self.cluster.host.fault_latch().set(Fault::corruption(diverged.reason.clone()));
+            return Ok(());
+        }
         let mut replaceable = Vec::new();
-        for damage in damaged {
+        for damage in damaged.iter().filter(|damage| !damage.has_diverged()) {
             let (shard, replica) = (damage.name.shard, damage.name.replica);
             if self.is_obsolete(damage, is_current.then_some(&catalog)) {
                 self.cluster.host.drop_damaged(replica).await?;
@@ -148,6 +158,29 @@ impl Repair {
             }
         }
         self.replace(replaceable).await
+    }
+
+    /// Whether the cluster will agree to rebuild this node (`Nodes::replace_node`). If it did not, the node would stay down.
+    fn is_node_dispensable(&self, catalog: &Catalog, damaged: &[Damage], answers: &Answers) -> bool {
+        let (own, host) = (self.cluster.node, &self.cluster.host);
+        let is_up = |node: NodeId| {
+            node != own
+                && catalog.node(node).is_some_and(|record| record.is_member())
+                && !self.cluster.roster.is_disconnected(node)
+        };
+        let has_majority = |shard: ShardId| {
+            let Some(placement) = catalog.kept(shard) else { return true };
+            if let Some(damage) = damaged.iter().find(|damage| damage.name.shard == shard) {
+                let (others, version) = (self.other_nodes(placement), catalog.cluster().version);
+                return matches!(prospect(damage, &others, version, answers), Prospect::Led(_));
+            }
+            let known = host.shard(shard).map(|replica| Quorum::of(&replica.membership()));
+            known.unwrap_or_else(|| Quorum::of_placed(placement)).is_met(is_up)
+        };
+        // Another node with damage may be about to stop too.
+        answers.damaged.len() == damaged.len()
+            && Quorum::of(&self.cluster.catalog.replica().membership()).is_met(is_up)
+            && catalog.members_on(own).all(|(shard, _)| has_majority(shard))
     }
 
     /// Whether the replica has a complete successor, or the current catalog wants no replica of its shard here.

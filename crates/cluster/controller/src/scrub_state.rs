@@ -98,7 +98,7 @@ impl ScrubState {
                 "shard": number(damage.name.shard.get()),
                 "replica": number(damage.name.replica.get()),
                 "collection": record.map(|record| record.namespace.to_string()),
-                "state": if damage.is_set_aside { "rebuilding" } else { "waiting" },
+                "state": if damage.is_set_aside && !damage.has_diverged() { "rebuilding" } else { "waiting" },
                 "reason": damage.reason,
                 "seconds": number(now.since(damage.since).as_secs()),
             }

@@ -41,6 +41,7 @@
 // Faults, counters, the pace of background work, and the bugs that a simulation injects.
 pub mod batching;
 pub mod bugs;
+pub mod damage;
 mod fault;
 mod metrics;
 pub mod pace;
@@ -63,7 +64,6 @@ pub mod trace;
 pub mod history;
 
 // What all replicas of a node share.
-pub mod damage;
 mod position;
 mod read_times;
 pub mod activity;

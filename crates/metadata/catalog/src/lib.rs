@@ -64,7 +64,7 @@ pub use history::{RunningUndo, Undos};
 pub use hold::{Hold, Holds};
 pub use indexing::{IndexOptions, IndexSpec, KeyKind, PartialFilter, key_document};
 pub use log_rules::LogRules;
-pub use lost_writes::LostWrites;
+pub use lost_writes::{FormerData, LostWrites};
 pub use migration::MigratedNames;
 pub use options::{
     CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation, ValidationAction, ValidationLevel,

@@ -1,4 +1,4 @@
-//! Reports that the cluster may have lost acknowledged writes, which a node has set aside.
+//! Reports that the cluster may have lost acknowledged writes, which a node has set aside, or that it has lost history with a node's disk.
 //!
 //! Each report is a setting, which earlier releases ignore. Always holds: only an operator removes a report.
 
@@ -17,9 +17,16 @@ pub struct LostWrites {
     pub former: NodeId,
     /// The name of the node.
     pub node: String,
-    /// Where its former data is, on its machine.
+    /// `None` if the node has rejoined empty, and had the only copy of change logs or kept drops.
+    pub data: Option<FormerData>,
+}
+
+/// The data that a node has set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FormerData {
+    /// Where it is, on the node's machine.
     pub folder: String,
-    /// When it has set the data aside, in milliseconds since 1970.
+    /// When it was set aside, in milliseconds since 1970.
     pub since_ms: i64,
 }
 
@@ -31,20 +38,21 @@ impl LostWrites {
 
     fn read(former: &str, value: &Bson) -> Option<LostWrites> {
         let fields = value.as_document()?;
+        let data = fields.get_str("folder").ok().zip(fields.get_i64("sinceMs").ok());
         Some(LostWrites {
             former: NodeId(former.parse().ok()?),
             node: fields.get_str("node").ok()?.to_owned(),
-            folder: fields.get_str("folder").ok()?.to_owned(),
-            since_ms: fields.get_i64("sinceMs").ok()?,
+            data: data.map(|(folder, since_ms)| FormerData { folder: folder.to_owned(), since_ms }),
         })
     }
 
     /// The change that stores this report.
     pub fn record(&self) -> Result<SettingChange> {
-        SettingChange::set(
-            self.setting(),
-            doc! { "node": &self.node, "folder": &self.folder, "sinceMs": self.since_ms },
-        )
+        let mut fields = doc! { "node": &self.node };
+        if let Some(data) = &self.data {
+            fields.extend(doc! { "folder": &data.folder, "sinceMs": data.since_ms });
+        }
+        SettingChange::set(self.setting(), fields)
     }
 
     /// The change that removes it.

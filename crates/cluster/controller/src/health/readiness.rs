@@ -4,8 +4,10 @@
 //! a node that hangs cannot make the probes of other nodes fail.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::NodeId;
 use catalog::{Catalog, ShardPlacement};
 use cluster::peer::Quorum;
 
@@ -15,7 +17,7 @@ use super::HealthMonitor;
 const REJOIN_TIME: Duration = Duration::from_secs(10);
 
 impl HealthMonitor {
-    /// Fails with the reason if this node reaches neither the catalog nor any shard.
+    /// Fails with the reason if this node reaches neither the catalog nor any shard, or is still being rebuilt.
     pub fn readiness(&self) -> Result<(), &'static str> {
         let (cluster, catalog) = (&self.cluster, self.cluster.catalog.copy());
         if self.is_removed(&catalog) {
@@ -25,6 +27,9 @@ impl HealthMonitor {
             cluster.roster.other_members().into_iter().filter(|node| cluster.peers.outage(*node).is_none());
         let connected = BTreeSet::from_iter(connected.chain([cluster.node]));
         let reaches = |quorum: Quorum| quorum.is_met(|node| connected.contains(&node));
+        if self.is_being_rebuilt(&catalog, &connected) {
+            return Err("this node has rejoined without its data, and is still receiving it");
+        }
         let replica = cluster.catalog.replica();
         if replica.leader().is_some() && reaches(Quorum::of(&replica.membership())) {
             return Ok(());
@@ -36,6 +41,41 @@ impl HealthMonitor {
             true => Ok(()),
             false => Err("this node reaches no leader of the catalog, and no majority of any shard"),
         }
+    }
+
+    /// Whether this node has yet to take over replicas or votes of the node that it has replaced. A rolling update must not stop the next
+    /// node meanwhile. Shards that wait for absent nodes do not count, so that a second failure leaves clients a node.
+    fn is_being_rebuilt(&self, catalog: &Catalog, connected: &BTreeSet<NodeId>) -> bool {
+        if self.is_rebuilt.load(Ordering::Relaxed) {
+            return false;
+        }
+        let (own, host) = (self.cluster.node, &self.cluster.host);
+        let Some(former) = catalog.nodes().find(|node| node.replaced_by == Some(own)).map(|node| node.id)
+        else {
+            return false;
+        };
+        let has_former =
+            |membership: &replica::Membership| membership.nodes.values().any(|node| *node == former);
+        let is_incomplete = |shard: &&ShardPlacement| match host.shard(shard.shard) {
+            Some(replica) => has_former(&replica.membership()),
+            None => {
+                let mut placed = shard.replicas.iter().filter(|placed| placed.node == own);
+                // A shard keeps the copy that a move replaces.
+                placed.any(|placed| shard.leaving.iter().all(|gone| gone.successor != Some(placed.replica)))
+                    || shard.witnesses().any(|placed| placed.node == former)
+            }
+        };
+        let is_elsewhere = |node: NodeId| node != own && connected.contains(&node);
+        let makes_progress = |shard: &&ShardPlacement| {
+            Quorum::of_placed(shard).is_met(is_elsewhere)
+                || shard.members().all(|placed| connected.contains(&placed.node))
+        };
+        let shards = catalog.active().flat_map(|record| &record.shard_map.shards);
+        let (incomplete, members) =
+            (Vec::from_iter(shards.filter(is_incomplete)), self.cluster.catalog.replica().membership());
+        self.is_rebuilt.store(incomplete.is_empty() && !has_former(&members), Ordering::Relaxed);
+        incomplete.iter().any(makes_progress)
+            || has_former(&members) && Quorum::of(&members).is_met(is_elsewhere)
     }
 
     /// The quorums of all shards, as far as this node knows them.

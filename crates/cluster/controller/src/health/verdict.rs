@@ -198,6 +198,14 @@ fn damaged(picture: &Picture<'_>) -> Option<Problem> {
         .all(|damage| damage.get_str("state").is_ok_and(|state| state == "rebuilding"))
     {
         true => "It is being rebuilt from the other copies.",
+        false
+            if all
+                .iter()
+                .any(|damage| damage.get_str("reason").is_ok_and(replica::damage::is_divergence)) =>
+        {
+            "It differs from the other copies, so its node keeps all its data aside and is rebuilt, as soon as all its shards have a \
+             majority elsewhere: start the nodes that are down, or drain that node."
+        }
         false => {
             "It is rebuilt as soon as a majority of its shard runs without it: start the nodes that are down."
         }

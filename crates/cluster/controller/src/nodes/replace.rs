@@ -4,6 +4,7 @@
 //! does not answer, and while each of its groups has a primary and a majority of its voters on other nodes. So the process
 //! may set its data aside afterwards. A node that returns with an empty directory needs the same majorities, because its
 //! real directory may only be unmounted, and would be fenced. Archives are exempt from that: nobody can drop one to let the node in.
+//! The catalog reports the loss of an archive's only copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

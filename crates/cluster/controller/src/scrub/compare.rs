@@ -4,7 +4,7 @@
 //! the current index. In a busy one it is an index a little ahead, which both are about to reach. Only if the two differ,
 //! all members are asked.
 //!
-//! Always holds: a node judges only its own replica. That is damaged if at least two others, which are a majority of the
+//! Always holds: a node judges only its own replica. That has diverged if at least two others, which are a majority of the
 //! voters, agree on another digest. Digests at different indexes are never compared. A witness has nothing to compare, so of two
 //! copies that differ, neither is set aside.
 
@@ -14,10 +14,10 @@ use base::{LogIndex, NodeId};
 use bytes::Bytes;
 use cluster::peer::{CopyReply, CopyRequest, DigestReport};
 use futures::future::join_all;
+use replica::damage::divergence;
 use replica::pace::Task;
 use replica::scrub::Digest;
 use replica::{ReplicaHandle, StateMachine};
-use storage::Fault;
 
 use super::Scrubber;
 use crate::copies::{digest_report, group_report};
@@ -137,7 +137,7 @@ impl Scrubber {
         };
         if *right != digests.own {
             let message = format!("its data at {} differs from that of the other copies", digests.index);
-            replica.report(Fault::corruption(message).context(format!("{} of {shard}", replica.replica())));
+            replica.report(divergence(&message).context(format!("{} of {shard}", replica.replica())));
             // Its checksums are right, so nothing else would keep it from serving after a restart. If this fails, the
             // node stops.
             let _ = self.cluster.host.set_aside(&[replica.replica()]).await;

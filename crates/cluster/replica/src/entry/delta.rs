@@ -11,10 +11,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use storage::Fault;
 
 use super::matching::{self, Match, WindowIndex};
 use super::{Reader, push_length, push_slice, structure};
+use crate::damage::divergence;
 
 /// A shorter value costs less to replicate than its base costs a follower to read.
 pub(crate) const VALUE_BYTES_MIN: usize = 4096;
@@ -175,8 +175,7 @@ impl Delta {
 
     /// The value. Faults if the stored values are not those that the leader had.
     pub fn rebuild(&self, stored: StoredValues<'_>) -> storage::Result<Bytes> {
-        let mismatch =
-            || Fault::corruption("a stored value differs from the one that the primary has changed");
+        let mismatch = || divergence("a stored value differs from the one that the primary has changed");
         let (mut bases, mut bytes_left) = (Vec::with_capacity(self.bases.len()), BASES_BYTES_MAX);
         for key in &self.bases {
             let base = stored(key)?.ok_or_else(mismatch)?;

@@ -102,6 +102,34 @@ impl Group {
             && own.raft_log.match_term(message.index, message.log_term)
     }
 
+    /// Whether the known leader of this term sends an append that contradicts a committed entry.
+    pub(crate) fn is_contradicted_by_leader(&self, message: &Message) -> bool {
+        let own = &self.raw.raft;
+        message.get_msg_type() == MessageType::MsgAppend
+            && (message.term, message.from) == (own.term, own.leader_id)
+            && self.check_committed(message).is_err()
+    }
+
+    /// A leader has every committed entry.
+    fn check_committed(&self, message: &Message) -> Result<(), String> {
+        let log = &self.raw.raft.raft_log;
+        let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+        for (index, term) in std::iter::once((message.index, message.log_term)).chain(entries) {
+            let committed = index.min(log.committed);
+            // The term of a compacted entry is 0.
+            let known = log.term(committed).unwrap_or(0);
+            if term < known || index == committed && known != 0 && term != known {
+                return Err(format!(
+                    "entry {index} of term {term} contradicts the committed entry {committed} of term {known}"
+                ));
+            }
+            if index >= log.committed {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// A term has one leader.
     fn check_leader(&self, message: &Message) -> Result<(), String> {
         let own = &self.raw.raft;
@@ -130,16 +158,7 @@ impl Group {
             }
             before = (entry.index, entry.term);
         }
-        let log = &self.raw.raft.raft_log;
-        let committed_term = log.term(log.committed).unwrap_or(0);
-        if index > log.committed && log_term < committed_term
-            || index == log.committed && log_term != committed_term
-        {
-            return Err(format!(
-                "entry {index} of term {log_term} contradicts the committed entry {} of term {committed_term}",
-                log.committed
-            ));
-        }
+        self.check_committed(message)?;
         match self.takes_entries(message) {
             true => self.check_changes(index, &message.entries),
             false => Ok(()),

@@ -9,7 +9,7 @@ use base::{ReplicaId, ShardId};
 use storage::{Fault, KeyspaceName, LogBatch, ReplicaLogState};
 
 use super::HostOf;
-use crate::damage::{Damage, SET_ASIDE_KEY, replicas_set_aside};
+use crate::damage::{DIVERGED_KEY, Damage, SET_ASIDE_KEY, divergence, listed_replicas, replicas_set_aside};
 use crate::host_context::HostContext;
 use crate::machine::StateMachine;
 use crate::open::{self, Opened};
@@ -18,13 +18,19 @@ use crate::shared::ReplicaFaults;
 /// What is known of damage before a host opens its replicas.
 pub(crate) struct KnownDamage {
     set_aside: BTreeSet<ReplicaId>,
+    diverged: BTreeSet<ReplicaId>,
     in_store: BTreeMap<KeyspaceName, Fault>,
 }
 
 impl KnownDamage {
     pub(crate) fn read(context: &HostContext) -> storage::Result<KnownDamage> {
         let set_aside = replicas_set_aside(context.options.raft_log.as_ref())?;
-        Ok(KnownDamage { set_aside, in_store: context.options.store.damaged().into_iter().collect() })
+        let diverged = listed_replicas(context.options.raft_log.as_ref(), DIVERGED_KEY)?;
+        Ok(KnownDamage {
+            set_aside,
+            diverged,
+            in_store: context.options.store.damaged().into_iter().collect(),
+        })
     }
 
     /// Opens a replica that was there before the start. `None` if it is a damaged replica of a shard.
@@ -37,6 +43,10 @@ impl KnownDamage {
         let name = KeyspaceName { shard: state.shard, replica, generation: state.generation };
         let is_set_aside = self.set_aside.contains(&replica);
         let opened = match self.in_store.get(&name) {
+            _ if self.diverged.contains(&replica) => Err(divergence(&format!(
+                "{replica} of {} differed from the other copies before this node was restarted",
+                name.shard
+            ))),
             Some(fault) => Err(fault.clone().context(format!("opening {replica} of {}", name.shard))),
             None if is_set_aside => Err(Fault::corruption("it was set aside before this node was restarted")),
             None => open::open(context, replica, state, true),
@@ -90,9 +100,14 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     pub async fn set_aside(&self, replicas: &[ReplicaId]) -> base::Result<()> {
         let _changing = self.inner.changing.lock().await;
         let is_meant = |damage: &Damage| damage.is_set_aside || replicas.contains(&damage.name.replica);
-        let meant = self.damaged().into_iter().filter(is_meant);
-        let stored: Vec<u8> = meant.flat_map(|damage| damage.name.replica.get().to_be_bytes()).collect();
-        let batch = LogBatch { replicas: Vec::new(), node: vec![(SET_ASIDE_KEY.to_owned(), stored.into())] };
+        let meant = Vec::from_iter(self.damaged().into_iter().filter(is_meant));
+        let list = |key: &str, is_listed: fn(&Damage) -> bool| {
+            let listed = meant.iter().filter(|damage| is_listed(damage));
+            let ids = Vec::from_iter(listed.flat_map(|damage| damage.name.replica.get().to_be_bytes()));
+            (key.to_owned(), bytes::Bytes::from(ids))
+        };
+        let node = vec![list(SET_ASIDE_KEY, |_| true), list(DIVERGED_KEY, Damage::has_diverged)];
+        let batch = LogBatch { replicas: Vec::new(), node };
         self.inner.context.write_log(batch).await.map_err(|fault| self.fail(fault))?;
         for damage in self.inner.context.damages.list.lock().values_mut() {
             damage.is_set_aside = is_meant(damage);

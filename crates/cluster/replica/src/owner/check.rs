@@ -3,6 +3,8 @@
 //! A peer may be broken, or be run by somebody who wants to do harm. `group` refuses what would break the consensus
 //! library. This module refuses messages in the name of a replica that is on another node, and entries that could not
 //! be applied: once they were committed, they would stop every replica of the group, one after the other.
+//!
+//! No single message stops a replica. But if its leader keeps contradicting what it has committed, it has diverged (`crate::damage`).
 
 use base::limits::CLOCK_AHEAD_MS_MAX;
 use base::{NodeId, ReplicaId, Timestamp};
@@ -11,6 +13,7 @@ use raft::eraftpb::{EntryType, Message};
 use storage::{Fault, KEY_BYTES_MAX};
 
 use super::Owner;
+use crate::damage::divergence;
 use crate::entry::{self, DeltaRole};
 use crate::group::term_max;
 use crate::machine::StateMachine;
@@ -20,6 +23,8 @@ use crate::trace::Event;
 
 /// Ticks between two log lines about refused messages.
 const LOG_TICKS_MIN: u64 = 20;
+/// After so many contradictions in a row, the replica has diverged. A leader repeats its append with each heartbeat.
+const CONTRADICTIONS_MAX: u32 = 8;
 
 impl<M: StateMachine> Owner<M> {
     /// Fails with the reason if no correct replica on the node `from` can have sent the message.
@@ -49,6 +54,14 @@ impl<M: StateMachine> Owner<M> {
             self.peers.refusal_logged = Some(now);
             let (shard, kind) = (self.shard(), message.get_msg_type());
             tracing::warn!(peer = %from, %shard, ?kind, reason, "refused a Raft message of another node");
+        }
+        if self.group.is_contradicted_by_leader(message) {
+            self.peers.contradictions += 1;
+            if self.peers.contradictions == CONTRADICTIONS_MAX {
+                let (replica, shard) = (self.shared.name.replica, self.shard());
+                let finding = format!("{replica} of {shard} has committed entries that its primary lacks");
+                self.shared.report(divergence(&finding));
+            }
         }
         self.trace(|| Event::Refused { from, reason });
     }

@@ -38,6 +38,8 @@ pub(super) struct Peers {
     acknowledged: (Term, LogIndex),
     /// The tick in which the refusal of a message was last logged.
     pub(super) refusal_logged: Option<u64>,
+    /// The appends of the leader that have contradicted committed entries, since the last one that fitted.
+    pub(super) contradictions: u32,
     /// The witness whose node has asked for its first snapshot in this turn.
     pub(super) unborn_witness: Option<ReplicaId>,
     /// The members whose entries are held back, because their nodes have too many unapplied ones.
@@ -52,6 +54,7 @@ impl Peers {
             leader_commit: LogIndex(0),
             acknowledged: (Term(0), LogIndex(0)),
             refusal_logged: None,
+            contradictions: 0,
             unborn_witness: None,
             backlogged: BTreeSet::new(),
         }
@@ -76,6 +79,9 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn receive(&mut self, from: NodeId, message: Message) {
         if let Err(reason) = self.check_message(from, &message) {
             return self.note_refused(from, &message, reason);
+        }
+        if self.peers.contradictions > 0 && self.group.takes_entries(&message) {
+            self.peers.contradictions = 0;
         }
         if self.drops_entries(&message) {
             return;

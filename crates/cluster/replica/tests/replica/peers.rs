@@ -1,5 +1,5 @@
 //! Whatever a peer sends, no replica stops: neither for messages that no correct replica can have sent, nor for those
-//! that are only unexpected.
+//! that are only unexpected. The exception is a leader that keeps contradicting committed entries.
 
 use std::time::Duration;
 
@@ -233,5 +233,39 @@ fn a_message_in_the_name_of_a_replica_on_another_node_is_refused() {
         let refused = first.take_events().into_iter().find(|event| event.starts_with("refused"));
         let expected = format!("it is in the name of {}, which is on n2", ReplicaId(20));
         assert!(refused.as_ref().is_some_and(|event| event.ends_with(&expected)), "{refused:?}");
+    });
+}
+
+#[test]
+fn a_replica_has_diverged_if_its_leader_keeps_contradicting_what_it_has_committed() {
+    runtime().block_on(async {
+        let cluster = started().await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let leader = cluster.handle(NodeId(1)).leader_node().expect("elected");
+        let node = NODES.into_iter().find(|node| *node != leader).expect("one of three");
+        let (host, term) = (&cluster.node(node).host, cluster.handle(node).term().get());
+        let (from, to) = (Cluster::replica_on(leader).get(), Cluster::replica_on(node).get());
+        let (index, log_term) = (cluster.handle(node).commit_index().get() - 1, term - 1);
+        let append = Message {
+            msg_type: MessageType::MsgAppend,
+            from,
+            to,
+            term,
+            index,
+            log_term,
+            ..Message::default()
+        };
+        let send = async |count: usize| {
+            (0..count).for_each(|_| host.receive(leader, SHARD, append.clone()));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        };
+        for _ in 0..4 {
+            send(4).await;
+            write(&cluster, "fits").await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_runs(&cluster);
+        send(16).await;
+        assert_eq!(Vec::from_iter(host.damaged().iter().map(|damage| damage.has_diverged())), [true]);
     });
 }

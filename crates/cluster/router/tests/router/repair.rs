@@ -23,6 +23,7 @@ use base::versions::{Feature, SUPPORTED, Versions};
 use base::{ReplicaId, ShardId};
 use bson::{Bson, Document, doc};
 use query::encoding::TAG_DOCUMENT;
+use replica::damage::{divergence, is_divergence};
 use router::command::{FindCommand, ReadMode, ReadPreference, ReadSpec, WriteCommand};
 use router::{MonitoringBackend, OperationContext, ReadBackend, WriteBackend};
 use storage::fault::FaultKind;
@@ -136,6 +137,16 @@ impl Cluster {
         assert_eq!(scrubbed.get_bool("clean").ok(), Some(true), "{scrubbed}");
     }
 
+    /// Waits until a node ends so that the server sets its whole directory aside. The replica must still be there.
+    async fn await_diverged(&self, node: u32, old: ReplicaId) {
+        until(|| self.node(node).host().fault_latch().is_set()).await;
+        let fault = self.node(node).host().faulted().await;
+        assert!(fault.kind == FaultKind::Corruption && is_divergence(&fault.message), "{fault}");
+        assert_eq!(Vec::from_iter(self.keyspaces(node).iter().map(|name| name.replica)), [old]);
+        let mut others = (1..=3).filter(|other| *other != node);
+        assert!(others.all(|other| !self.node(other).host().fault_latch().is_set()));
+    }
+
     /// Waits until a node stops, and returns why. Its replica must be intact for a later recovery.
     async fn last_words(&self, node: u32) -> String {
         until(|| self.node(node).host().fault_latch().is_set()).await;
@@ -191,19 +202,58 @@ async fn damage_that_the_store_has_found_is_repaired_without_a_client() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scrub_finds_the_odd_one_of_three_copies() {
-    for (role, change) in [(0, lose_documents as fn(&mut KvBatch)), (1, lose_documents), (2, flip_documents)]
-    {
+async fn a_scrub_finds_a_wrong_checksum() {
+    let cluster = filled(3, SUPPORTED).await;
+    let node = cluster.roles()[2];
+    let old = cluster.spoil(node, flip_documents).await;
+    let scrubbed = cluster.scrub().await;
+    let expected = [1, 2, 3].map(|other| Bson::Int64((other == node).into()));
+    assert_eq!(of_nodes(&scrubbed, "damaged"), expected.each_ref(), "{scrubbed}");
+    assert_eq!(scrubbed.get_bool("clean").ok(), Some(false));
+    cluster.await_rebuilt(node, old).await;
+    assert_eq!(cluster.found(node, ReadMode::Nearest).await, 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_odd_one_of_three_copies_is_kept_with_its_whole_node() {
+    for role in 0..2 {
         let cluster = filled(3, SUPPORTED).await;
         let node = cluster.roles()[role];
-        let old = cluster.spoil(node, change).await;
-        let scrubbed = cluster.scrub().await;
-        let expected = [1, 2, 3].map(|other| Bson::Int64((other == node).into()));
-        assert_eq!(of_nodes(&scrubbed, "damaged"), expected.each_ref(), "{scrubbed}");
-        assert_eq!(scrubbed.get_bool("clean").ok(), Some(false));
-        cluster.await_rebuilt(node, old).await;
-        assert_eq!(cluster.found(node, ReadMode::Nearest).await, 11);
+        let old = cluster.spoil(node, lose_documents).await;
+        assert_eq!(cluster.scrub().await.get_bool("clean").ok(), Some(false));
+        cluster.await_diverged(node, old).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_diverged_copy_waits_over_a_restart_until_the_cluster_can_do_without_its_node() {
+    let cluster = filled(3, SUPPORTED).await;
+    let (node, old) = (cluster.node(2), cluster.keyspaces(2)[0].replica);
+    cluster.kill(3);
+    node.host().shard(cluster.shard(2)).expect("it runs").report(divergence("it differs"));
+    node.host().set_aside(&[old]).await.expect("recorded");
+    cluster.kill(2);
+    cluster.start_node(2).await;
+    sleep(PATIENCE).await;
+    assert_eq!(cluster.node(2).host().fault_latch().get(), None);
+    assert!(cluster.health(1).await.to_string().contains("It differs from the other copies"));
+    cluster.start_node(3).await;
+    cluster.await_diverged(2, old).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_rejoined_empty_is_ready_only_with_its_data() {
+    let cluster = filled(3, SUPPORTED).await;
+    let shard = cluster.shard(1);
+    cluster.kill(2);
+    sleep(Duration::from_secs(5)).await;
+    cluster.node(1).router().join_node("empty".to_owned(), cluster.facts(2)).await.expect("joins");
+    cluster.start_node(4).await;
+    let node = cluster.node(4);
+    assert!(node.host().shard(shard).is_none_or(|own| !own.membership().voters.contains(&own.replica())));
+    until(|| node.router().readiness().is_ok()).await;
+    let own = node.host().shard(shard).expect("it has its copy");
+    assert!(own.membership().voters.contains(&own.replica()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -283,7 +333,7 @@ async fn of_two_copies_that_differ_neither_is_set_aside() {
     cluster.start_node(3).await;
     sleep(Duration::from_secs(5)).await;
     cluster.scrub().await;
-    cluster.await_rebuilt(2, old).await;
+    cluster.await_diverged(2, old).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@
 //! 2. Before it opens an engine, the node shows its certificate to a member, and asks to be replaced. The cluster agrees if no
 //!    other process runs as this node, and all of its groups have a majority elsewhere (`Router::replace_node`).
 //! 3. It saves its new identity, sets its data aside, and starts like a node that has just joined.
-//! 4. If it was on the losing side of a fork, it reports in the catalog where its former data is.
+//! 4. If it was on the losing side of a fork, or a replica has diverged, it reports in the catalog where its former data is.
 //!
 //! Invariants: no data is moved before the cluster has agreed, and a rebuild deletes none. A node that was fenced never opens
 //! its replicas again, not even after a restart. A start after a crash in step 3 completes that step.
@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, NodeId};
-use catalog::{Catalog, LostWrites};
+use catalog::{Catalog, FormerData, LostWrites};
+use replica::damage::is_divergence;
 use router::peer::PeerFailure;
 use router::{ClusterBackend, Host, Router};
 use rpc::{FenceCause, JoinRequest, Network, Security};
@@ -136,7 +137,11 @@ pub(crate) async fn report_lost_writes(directory: Arc<DataDirectory>, router: Ar
             error!(
                 "acknowledged writes may be lost. Read them with 'psdb start --data {folder} --read-only'"
             );
-            let lost = LostWrites { former, node, folder, since_ms: host.clock().wall_ms() };
+            let lost = LostWrites {
+                former,
+                node,
+                data: Some(FormerData { folder, since_ms: host.clock().wall_ms() }),
+            };
             let change = lost.record().expect("BSON has all its types");
             while let Err(error) = router.change_settings(vec![change.clone()]).await {
                 tracing::debug!(%error, "cannot report the lost writes yet");
@@ -214,7 +219,8 @@ pub(crate) async fn if_needed(
             else {
                 return Ok(None);
             };
-            let has_lost_writes = fenced.as_ref().is_some_and(|fenced| fenced.has_lost_writes);
+            let has_lost_writes =
+                is_divergence(&reason) || fenced.as_ref().is_some_and(|fenced| fenced.has_lost_writes);
             let place = ask_for_successor(directory, node, &former, &reason, fenced).await?;
             if has_lost_writes {
                 let mut formers = load::<Vec<Identity>>(directory, LOST_WRITES_FILE)?.unwrap_or_default();

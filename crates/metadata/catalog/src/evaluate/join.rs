@@ -10,7 +10,9 @@ use super::{confinement, nodes, settings, witnesses};
 use crate::record::encode;
 use crate::settings::HISTORY_ENABLED;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Counters, put_collection, put_node};
-use crate::{Catalog, ClusterRecord, NodeFacts, NodeRecord, Reply, SettingChange};
+use crate::{
+    Catalog, ClusterRecord, LostWrites, NodeFacts, NodeRecord, Reply, SettingChange, ShardPlacement,
+};
 
 pub(super) fn found(
     catalog: &Catalog,
@@ -80,7 +82,7 @@ pub(super) fn join_node(
     if let Some(gone) = named {
         nodes::check_stays_in_areas(catalog, gone, facts)?;
         cluster.catalog.retain(|placed| placed.node != gone.id);
-        replace_node(catalog, batch, &mut counters, gone, node.id);
+        replace_node(catalog, batch, &mut counters, gone, node.id)?;
     }
     // Both steps may change the record of an archive.
     confinement::pin_policies(&catalog.after(batch)?, batch, named.map(|gone| &gone.facts), facts)?;
@@ -104,18 +106,28 @@ fn with_name(catalog: &Catalog, id: NodeId, facts: &NodeFacts) -> NodeFacts {
 }
 
 /// Replaces all replicas of a node that returned without its data by new ones on the same node. Its witnesses leave, and the
-/// next repairs place others.
+/// next repairs place others. An archive without another copy is removed, so that its readers see a gap and logs get a new archive.
 fn replace_node(
     catalog: &Catalog,
     batch: &mut KvBatch,
     counters: &mut Counters,
     gone: &NodeRecord,
     node: NodeId,
-) {
+) -> Result<()> {
     put_node(batch, &NodeRecord { replaced_by: Some(node), ..gone.clone() });
+    let is_lost = |shard: &&ShardPlacement| {
+        shard.members().next().is_some() && shard.members().all(|placed| placed.node == gone.id)
+    };
+    let mut has_lost_history = false;
     for record in catalog.collections.values() {
+        let is_lost_archive = record.is_archive()
+            && record.state == crate::CollectionState::Active
+            && record.shard_map.shards.iter().any(|shard| is_lost(&shard));
+        let mut lost = record.all_shards().filter(is_lost).map(|shard| shard.shard);
+        has_lost_history |=
+            is_lost_archive || lost.any(|shard| record.keeps(shard) || record.must_archive(shard));
         let mut record = record.as_ref().clone();
-        if nodes::is_given_up_on(catalog, &record, gone.id) {
+        if is_lost_archive || nodes::is_given_up_on(catalog, &record, gone.id) {
             nodes::forget_replicas(batch, &mut record, |placed| placed.node == gone.id);
             continue;
         }
@@ -138,6 +150,11 @@ fn replace_node(
             put_collection(batch, &record);
         }
     }
+    if has_lost_history {
+        let report = LostWrites { former: gone.id, node: gone.facts.name.clone(), data: None };
+        settings::put_setting(batch, &report.record()?)?;
+    }
+    Ok(())
 }
 
 pub(super) fn renew_node(

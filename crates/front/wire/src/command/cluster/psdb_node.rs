@@ -117,7 +117,7 @@ async fn dismiss_loss(call: &Call<'_>, node: &str) -> Result<Reply> {
     }
     call.state.change_settings(reports.iter().map(LostWrites::dismiss).collect()).await?;
     let mut reply = Reply::new();
-    reply.strings("folders", reports.iter().map(|lost| lost.folder.as_str()));
+    reply.strings("folders", reports.iter().flat_map(|lost| &lost.data).map(|data| data.folder.as_str()));
     Ok(reply.ok())
 }
 
