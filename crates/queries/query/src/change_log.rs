@@ -97,6 +97,11 @@ impl Event {
             && matches!(&self.change, Change::Update { diff, .. } if diff.as_raw().iter().next_element().is_none())
     }
 
+    /// Whether it is the event of a delete that has found no document with its `_id`: an unchanged one without a path.
+    pub fn is_missed_delete(&self) -> bool {
+        self.is_unchanged() && self.rewritten.as_ref().is_some_and(Vec::is_empty)
+    }
+
     /// A document with the `_id` and the shard key that the changed one had.
     pub fn identity(&self) -> Option<&DocBuf> {
         match (&self.key, &self.change) {

@@ -70,7 +70,7 @@ impl History {
             HistoryCommand::Versions { namespace, id, choice, limit } => {
                 return self.versions(cx, (&namespace, id), &choice, limit, authority).await;
             }
-            HistoryCommand::Unfinished => self.list_unfinished(authority).await,
+            HistoryCommand::Unfinished => self.list_unfinished(cx, authority).await,
             HistoryCommand::Forget { namespace, only_dropped } => {
                 self.forget(cx, &namespace, only_dropped, authority).await
             }

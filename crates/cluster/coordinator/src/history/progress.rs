@@ -19,7 +19,6 @@ use document::DocBuf;
 use super::History;
 use super::documents::Goal;
 use super::shown::{Dates, events_from, long};
-use super::sight::Sight;
 
 /// How often a record is renewed.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -135,15 +134,22 @@ impl History {
         }
     }
 
-    pub(super) async fn list_unfinished(&self, authority: Option<Arc<Authority>>) -> Result<Document> {
+    pub(super) async fn list_unfinished(
+        &self,
+        cx: &OperationContext,
+        authority: Option<Arc<Authority>>,
+    ) -> Result<Document> {
         let (catalog, dates) = (self.cluster.catalog.now().await?, Dates::of(&self.cluster));
-        let sight = Sight::new(&Scope::Everything, authority)?;
+        let sight = self.sight(cx, &Scope::Everything, authority).await?;
         let is_visible = |undo: &RunningUndo| {
             let mut records = catalog
                 .collections()
                 .filter(|record| undo.concerns(record.id) && !record.is_archive())
                 .peekable();
-            records.peek().is_some() && records.all(|record| sight.may_see(&record.namespace))
+            records.peek().is_some()
+                && records.all(|record| {
+                    sight.may_see(&record.namespace) && !sight.is_former(&record.namespace, undo.since)
+                })
         };
         let describe = |undo: RunningUndo| {
             doc! {

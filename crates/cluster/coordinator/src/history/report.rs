@@ -23,6 +23,8 @@ const VALUE_BYTES_MAX: usize = 4 * 1024;
 pub(super) const TRANSACTION: &str = "transaction";
 /// The reason of something that is not removed, because something else cannot come back.
 pub(super) const WITHHELD: &str = "withheld";
+/// The message of a conflict with a write that has changed nothing.
+pub(super) const REWRITTEN: &str = "That statement has made the same change again";
 
 /// Why something cannot be taken back as it is.
 #[derive(Clone, Debug)]

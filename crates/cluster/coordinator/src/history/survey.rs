@@ -11,10 +11,10 @@ use base::{Code, CollectionId, Error, Namespace, Result, Stamp, StatementId, Tim
 use catalog::Catalog;
 use cluster::OperationContext;
 use cluster::command::history::{Choice, UndoCommand};
-use query::change_log::{HistoryRead, Past, Selection};
+use query::change_log::{Change, HistoryRead, Past, Selection};
 
 use super::History;
-use super::documents::UnitId;
+use super::documents::{Reads, UnitId};
 use super::loops::Members;
 use super::shown::{Dates, events_from};
 use super::sight::Sight;
@@ -80,6 +80,8 @@ pub(super) struct Survey {
     pub(super) definers: BTreeMap<StatementId, (Stamp, Option<String>)>,
     /// The users and applications of the statements, except those of undos.
     pub(super) authors: BTreeSet<(String, String)>,
+    /// Whether one of them may have copied data from other documents.
+    pub(super) may_copy: bool,
     /// The collections whose writes cannot be undone one by one.
     unwritable: BTreeSet<CollectionId>,
     /// No chosen event is older.
@@ -194,6 +196,7 @@ impl Survey {
             self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
             self.add_match(stamp.statement, selection);
         }
+        self.may_copy |= logged.event.change != Change::Delete && Reads::of(logged) == Reads::Anything;
         self.units.extend(UnitId::of(logged).map(|unit| (collection.id, unit)));
         let earliest = logged.statement_time().min(logged.position.time);
         if may_be_wide(logged) {

@@ -48,7 +48,7 @@ impl History {
         self.cluster.threads.offload(cx).await;
         let (sight, dates) =
             (self.sight(cx, &command.choice.scope, authority).await?, Dates::of(&self.cluster));
-        let unfinished = self.await_undos(cx, &command.choice.ids).boxed().await?;
+        let mut unfinished = self.await_undos(cx, &command.choice.ids).boxed().await?;
         let Choice { ids, loops, until, .. } = &command.choice;
         let is_period = ids.is_empty() && loops.is_empty();
         let is_open = is_period && until.is_none();
@@ -83,6 +83,8 @@ impl History {
         chooser.sight.settings = Arc::clone(catalog.settings());
         survey.check_rights(&chooser.sight, &catalog, (command.is_forced, cx.bypasses_validator))?;
         survey.check_ids(&chooser.selection, &catalog)?;
+        // The first digits of an id may also fit an undo that the client may not see.
+        unfinished.retain(|id| survey.has(*id));
 
         let (id, (statements, count)) = (survey.undo_id(&command), statements(&survey, dates));
         let cx = &stamped(cx, id, (&statements, count), &survey);

@@ -88,6 +88,15 @@ impl Events {
         self.push(number, Event { rewritten: Some(paths), ..event });
     }
 
+    /// Adds a delete that has found no document, so that no undo brings the document back. An undo's own steps need no such event.
+    pub(super) fn missed_delete(&mut self, key: DocBuf) {
+        if let Some(stamp) = self.stamp.clone().filter(|stamp| !stamp.author.is_undo()) {
+            let event =
+                Event { stamp: Some(stamp), rewritten: Some(Vec::new()), ..Event::unchanged(Some(key)) };
+            self.push(self.list.len() as u64, event);
+        }
+    }
+
     pub(super) fn delete(&mut self, state: &ShardState, old: &DocBuf) {
         if self.is_on {
             self.push(self.list.len() as u64, self.of_stored(state, old, Change::Delete));

@@ -11,7 +11,7 @@ use base::versions::{ClusterVersion, Feature, Nesting};
 use base::{Code, Epoch, Error, Namespace, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
-use document::filter::Filter;
+use document::filter::{Filter, Node, Predicate};
 use document::update::{Update, has_equalities};
 use document::validate::{check_id, is_deeper_than};
 use document::{DocBuf, EvalContext, Value};
@@ -402,6 +402,10 @@ impl Writer<'_> {
                     Outcome::Deleted { deleted: 0, .. } if candidates.may_be_stale() && !multi => {
                         Ok(Outcome::LostCandidate)
                     }
+                    Outcome::Deleted { deleted: 0, .. } => {
+                        self.note_missed_delete(scratch, filter);
+                        Ok(found)
+                    }
                     _ => Ok(found),
                 }
             }
@@ -527,6 +531,25 @@ impl Writer<'_> {
         }
         scratch.events.rewrite(self.maintainer.state, old, new.is_some(), paths);
         Ok(())
+    }
+
+    /// Lets the history know the `_id` for which a delete has found nothing. A transaction has no document here to commit that with.
+    fn note_missed_delete(&self, scratch: &mut Scratch<'_>, filter: &Filter) {
+        let conditions = match filter.root() {
+            Node::And(all) => &all[..],
+            only => std::slice::from_ref(only),
+        };
+        let id = conditions.iter().find_map(|condition| match condition {
+            Node::Field { path, predicate: Predicate::Eq(id) } if path.to_string() == "_id" => Some(id),
+            _ => None,
+        });
+        if scratch.events.are_undoable(self.maintainer.state)
+            && self.cx.cluster_version.has(Feature::UnchangedWrites)
+            && !self.moves_documents
+            && let Some(key) = id.and_then(|id| DocBuf::encode(&bson::doc! { "_id": id.clone() }).ok())
+        {
+            scratch.events.missed_delete(key);
+        }
     }
 
     fn prepared_effect(&self, position: usize, version: Timestamp) -> Option<&base::Result<Effect>> {

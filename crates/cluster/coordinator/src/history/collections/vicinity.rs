@@ -1,4 +1,4 @@
-//! Finds what is missing near the chosen statements: drops, steps without a history, and through `documents::removals` deletes and unsets.
+//! Finds what is missing near the chosen statements: drops, steps without a history, and through `documents::removals` the lost values.
 //!
 //! Always holds: it changes nothing, and its sentences have only names that the client may see.
 
@@ -27,7 +27,7 @@ impl Arrangement<'_> {
         let searched = async {
             let now = history.changes.present(cx, &Scope::Everything).await?;
             history.find_removals(cx, (self.chooser, &vicinity), now, &mut missing).boxed().await?;
-            self.find_steps(&vicinity, (survey.last_time(), now), &mut missing).boxed().await
+            self.find_steps(&vicinity, now, &mut missing).boxed().await
         };
         match searched.await {
             // A shard of another database must not keep old values from coming back.
@@ -57,20 +57,16 @@ impl Arrangement<'_> {
             since: if has_writes { Timestamp::from_millis(first.millis() - BEFORE_MS) } else { first },
             databases: names.map(|name| name.database.clone()).collect(),
             first,
-            filled: touched().filter(|(_, own)| own.counts.inserted > 0).map(|(id, _)| *id).collect(),
-            removes_collection,
+            last: survey.last_time(),
+            may_copy: survey.may_copy || removes_collection,
+            written: touched().map(|(id, _)| *id).collect(),
             leaving: leaving.clone(),
         })
     }
 
     /// Adds the drops, and the collections that were written without a change log. The chosen statements cannot have read a collection
-    /// that is newer than the `last` of them.
-    async fn find_steps(
-        &self,
-        vicinity: &Vicinity,
-        (last, now): (Timestamp, Timestamp),
-        missing: &mut Missing,
-    ) -> Result<()> {
+    /// that is newer than the last of them.
+    async fn find_steps(&self, vicinity: &Vicinity, now: Timestamp, missing: &mut Missing) -> Result<()> {
         let (changes, sight) = (&self.history.changes, &self.chooser.sight);
         let journal = Journal::read(changes, sight, vicinity.since).await?;
         let (traces, is_here) =
@@ -86,13 +82,13 @@ impl Arrangement<'_> {
                 moved.to.is_none()
                     && moved.object.collection().is_some_and(|id| journal.name_of(id).is_none())
                     && !made_or_dropped.contains(&moved.object)
-                    && traces.get(&moved.object).is_none_or(|trace| trace.first_named <= last)
+                    && traces.get(&moved.object).is_none_or(|trace| trace.first_named <= vicinity.last)
             });
             let altered = |kind: Alteration| {
                 entry.alterations.iter().filter(move |(.., what)| *what == kind).map(|(_, name, _)| name)
             };
             for name in dropped.filter_map(|moved| moved.from.as_ref()).chain(altered(Alteration::Capped)) {
-                if is_own || is_later && is_here(name) {
+                if is_own || is_later && (vicinity.may_copy || is_here(name)) {
                     let who = entry.stamp.as_ref().map_or_else(
                         || "a command without a history".to_owned(),
                         |stamp| format!("the statement {}", stamp.statement),

@@ -14,6 +14,7 @@ use super::judge::Judgement;
 use super::pending::Pending;
 use super::rulings::{Findings, Refusal, Rulings};
 use super::step::Remedy;
+use super::values::Balance;
 use crate::history::report::{Conflict, TRANSACTION};
 
 /// Most bytes of the writes to a document.
@@ -50,6 +51,8 @@ pub(super) struct Course {
     /// The current version, if an insert has shown it.
     current: Option<DocBuf>,
     is_deleted: bool,
+    /// Whether a forgotten write has overwritten a value.
+    has_forgotten_loss: bool,
     /// The chosen transactions.
     units: BTreeSet<UnitId>,
 }
@@ -60,7 +63,8 @@ impl Course {
         if self.bytes > WRITES_BYTES_MAX || self.writes.is_empty() && source.role != Role::Chosen {
             return;
         }
-        self.is_deleted = event.change == Change::Delete;
+        let is_deleted_again = self.is_deleted && event.is_missed_delete();
+        self.is_deleted = event.change == Change::Delete || is_deleted_again;
         self.current = match &event.change {
             _ if event.is_unchanged() => self.current.take(),
             Change::Update { diff, .. } => {
@@ -70,7 +74,14 @@ impl Course {
         };
         let mut write = Write { source, acts: Act::all_of(&event), stamp: event.stamp };
         if !write.is_chosen() {
-            write.acts.extend(event.rewritten.into_iter().flatten().map(Act::Rewrite));
+            write.acts.extend(
+                event
+                    .rewritten
+                    .into_iter()
+                    .flatten()
+                    .chain(is_deleted_again.then(String::new))
+                    .map(Act::Rewrite),
+            );
         }
         if !write.is_chosen() && self.bytes > COMPLETE_BYTES_MAX {
             self.forget_unrelated(&mut write);
@@ -103,7 +114,11 @@ impl Course {
         self.fields.extend(acts.filter(|act| !act.is_rewrite()).map(field));
         self.indexed = self.writes.len();
         if !self.fields.contains(&None) && write.source.origin != Origin::EarlierRun {
-            write.acts.retain(|act| field(act).is_none() || self.fields.contains(&field(act)));
+            let is_unrelated = |act: &mut Act| {
+                field(act).is_some() && !self.fields.contains(&field(act)) && !Balance::is_removal(act)
+            };
+            let forgotten = Vec::from_iter(write.acts.extract_if(.., is_unrelated));
+            self.has_forgotten_loss |= Balance::of(&forgotten).lost().any(|scalar| !scalar.is_common);
         }
     }
 
@@ -153,8 +168,10 @@ impl Course {
                 == Some(Origin::EarlierRun);
         let Remainder { writes, was_undone, undone_units, .. } = self.remainder(rulings).ok_or("tooLarge")?;
         found.undone.extend(undone_units.into_iter().map(|unit| (unit, has_run)));
-        let (judgement, was_undone) =
-            (Judgement::new(&writes, rulings, refusal), was_undone || ends_with_run);
+        let (judgement, was_undone) = (
+            Judgement::new((&writes, self.has_forgotten_loss), rulings, refusal),
+            was_undone || ends_with_run,
+        );
         judgement.note(found);
         let acts = || judgement.taken().map(|(_, act)| act).filter(|act| !act.is_rewrite());
         let is_done = (was_undone || has_only_new_fields(acts())) && cancel::change_nothing(acts());

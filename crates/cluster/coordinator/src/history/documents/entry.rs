@@ -11,6 +11,37 @@ use crate::history::spool::Spooled;
 /// How the shape of an undo ends if that undo takes transactions back.
 pub(in crate::history) const OF_TRANSACTIONS: &str = ", with transactions";
 
+/// The application name with which `psdb import` loads a file.
+const IMPORT: &str = "psdb import";
+
+/// Where the values of a statement may come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(index_only)]
+pub(in crate::history) enum Reads {
+    /// From a file, from the history, or from the few operands that an `updateMany` has for all of its documents.
+    #[n(0)]
+    Nothing,
+    /// From each document itself, by the pipeline of an `updateMany`.
+    #[n(1)]
+    Document,
+    /// From whatever its client has read.
+    #[n(2)]
+    Anything,
+}
+
+impl Reads {
+    pub(in crate::history) fn of(logged: &LoggedEvent) -> Reads {
+        let Some(Stamp { author, .. }) = &logged.event.stamp else { return Reads::Anything };
+        let many = author.shape().strip_prefix("updateMany(").filter(|rest| !rest.starts_with("{ _id: ?"));
+        match many.filter(|_| logged.transaction.is_none()) {
+            _ if author.is_undo() || author.application() == IMPORT => Reads::Nothing,
+            Some(rest) if rest.ends_with("})") => Reads::Nothing,
+            Some(rest) if rest.ends_with("])") => Reads::Document,
+            _ => Reads::Anything,
+        }
+    }
+}
+
 /// A transaction, which is taken back whole or not at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
@@ -74,6 +105,8 @@ pub(super) struct Source {
     pub(super) unit: Option<UnitId>,
     #[n(3)]
     pub(super) time: Timestamp,
+    #[n(4)]
+    pub(super) reads: Reads,
 }
 
 /// An event with its statement.

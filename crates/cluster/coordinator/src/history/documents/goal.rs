@@ -7,7 +7,7 @@ use base::{CollectionId, StatementId, Timestamp};
 use cluster::command::history::UndoCommand;
 use query::staged::Size;
 
-use super::entry::{Origin, Role, Source, UnitId};
+use super::entry::{Origin, Reads, Role, Source, UnitId};
 use super::removals::Missing;
 use super::rulings::Rulings;
 use crate::changes::PastEvent;
@@ -43,8 +43,6 @@ pub(in crate::history) struct Goal {
     pub(in crate::history) collections: BTreeSet<CollectionId>,
     /// See [`Terms::unlogged`].
     pub(super) unlogged: BTreeSet<CollectionId>,
-    /// The collections whose chosen writes stay, unless the operator has accepted that.
-    pub(super) abandoned: BTreeSet<CollectionId>,
     /// No chosen event is older.
     pub(in crate::history) first: Timestamp,
     /// The chosen events.
@@ -80,7 +78,7 @@ impl Goal {
             Rulings { is_forced, removes_anyway, stranded: missing.values, ..Rulings::default() };
         rulings.doubtful_until = survey.lost_until().filter(|_| command.is_partial);
         rulings.withholds = is_incomplete && !removes_anyway || missing.cause.is_some();
-        rulings.stranded.is_anything = rulings.withholds;
+        rulings.stranded.is_anything |= is_incomplete && !removes_anyway;
         rulings.staying.extend(carried.into_iter().map(|unit| (unit, TRANSACTION)));
         let mut leaving_units = BTreeSet::new();
         for (collection, unit) in
@@ -91,10 +89,7 @@ impl Goal {
                 false => _ = rulings.staying.insert(*unit, TRANSACTION),
             }
         }
-        let is_abandoned =
-            |id: &CollectionId| rulings.withholds && !collections.contains(id) && !leaving.contains(id);
         Goal {
-            abandoned: survey.collections.keys().copied().filter(is_abandoned).collect(),
             chooser,
             unlogged,
             id,
@@ -135,6 +130,6 @@ impl Goal {
             Some(stamp) if stamp.author.is_undo() => Origin::OtherUndo,
             _ => Origin::Client,
         };
-        Source { role, origin, unit, time: past.logged.statement_time() }
+        Source { role, origin, unit, time: past.logged.statement_time(), reads: Reads::of(&past.logged) }
     }
 }

@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use document::edit::EditKind;
 
-use super::entry::{Act, Role, UnitId, Write};
+use super::entry::{Act, Reads, Role, UnitId, Write};
 use super::paths::{self, inside, overlapping, overlaps};
 use super::rulings::{Findings, Refusal, Rulings};
-use super::values::{Balance, words};
-use crate::history::report::{Conflict, TRANSACTION, WITHHELD};
+use super::values::Balance;
+use crate::history::report::{Conflict, REWRITTEN, TRANSACTION, WITHHELD};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
 const ROUNDS_MAX: usize = 16;
@@ -57,9 +57,9 @@ pub(super) struct Judgement<'w> {
 }
 
 impl<'w> Judgement<'w> {
-    /// `writes` has the newest first.
+    /// `writes` has the newest first. `has_forgotten_loss` says whether a write that it lacks has overwritten a value.
     pub(super) fn new(
-        writes: &'w [Write],
+        (writes, has_forgotten_loss): (&'w [Write], bool),
         rulings: &'w Rulings,
         refusal: Option<&'w Refusal>,
     ) -> Judgement<'w> {
@@ -84,7 +84,7 @@ impl<'w> Judgement<'w> {
             if rulings.withholds && judgement.removes_document() || round == ROUNDS_MAX {
                 judgement.hold(0..judgement.parts.len(), WITHHELD);
             }
-            if !judgement.keep_last_copies() {
+            if !judgement.keep_last_copies(has_forgotten_loss && !rulings.removes_anyway) {
                 break;
             }
         }
@@ -186,7 +186,7 @@ impl<'w> Judgement<'w> {
     }
 
     /// Holds the acts that may have made the last copy of a value. Returns whether it has found any.
-    fn keep_last_copies(&mut self) -> bool {
+    fn keep_last_copies(&mut self, has_forgotten_loss: bool) -> bool {
         // A later statement may have removed or overwritten the original, because it has relied on the copy.
         let may_rely = |(at, part): &(usize, &Part<'_>)| {
             // Only the first write of a field overwrites an original, and a new field has none.
@@ -202,44 +202,48 @@ impl<'w> Judgement<'w> {
                 && !self.parts.iter().skip(*at + 1).take(LOOKED_BACK_MAX).any(is_earlier_write)
         };
         let mut lost_at = BTreeMap::<_, BTreeSet<_>>::new();
-        let (mut lacks_field, mut is_unset, mut lost_words) = (false, false, BTreeSet::new());
+        // The fields that have lost a value for good, and whether one of them was unset.
+        let (mut sources, mut is_unset) = (BTreeSet::new(), false);
+        let chosen = self.parts.iter().filter(|part| part.write.is_chosen());
+        let chosen = BTreeMap::from_iter(chosen.filter_map(|part| Some((part.act.path()?.to_owned(), ()))));
         for part in self.losses().chain(self.parts.iter().enumerate().filter(may_rely).map(|(_, part)| part))
         {
-            let own = Balance::of([part.act]);
-            own.lost().for_each(|scalar| _ = lost_at.entry(scalar).or_default().insert(part.act.path()));
-            if !part.write.is_chosen() {
-                is_unset |= Balance::is_removal(part.act) && !part.write.moves_value();
-            } else if !part.is_tied {
-                let has_text = own.lost().any(|scalar| scalar.is_telling());
-                lost_words.append(&mut new_words(part.act, true));
-                lacks_field |=
-                    has_text && own.only_removes() || matches!(part.act.kind(), Some(EditKind::Removed(..)));
+            let (own, path) = (Balance::of([part.act]), part.act.path());
+            own.lost().for_each(|scalar| _ = lost_at.entry(scalar).or_default().insert(path));
+            let is_removal = Balance::is_removal(part.act);
+            let has_moved = if part.write.is_chosen() { part.is_tied } else { part.write.moves_value() };
+            let gives_way = part.write.source.role == Role::Overruled
+                && !is_removal
+                && path.is_some_and(|path| overlaps(&chosen, path));
+            if !has_moved && !gives_way && (is_removal || own.lost().any(|scalar| !scalar.is_common)) {
+                sources.insert(path);
+                is_unset |= is_removal;
             }
         }
         let stranded = &self.rulings.stranded;
         let ends_absent = matches!(self.taken_whole().last(), Some(Act::Insert(_)));
-        if lost_at.is_empty() && stranded.is_empty() || ends_absent {
+        if lost_at.is_empty() && stranded.is_empty() && !has_forgotten_loss || ends_absent {
             return false;
         }
-        // What is missing may have been computed into any new field, or even into any written value.
-        let keeps_added = stranded.is_anything || lacks_field || is_unset;
-        let keeps_written = stranded.is_unknown || lacks_field || is_unset && stranded.is_anything;
         let destroyed = Balance::of(self.taken().filter(|(write, _)| write.is_chosen()).map(|(_, act)| act));
         let (gone, mut is_found) = (self.overruled_removals(), false);
         for part in self.parts.iter_mut().filter(|part| part.fate == Fate::Taken && part.write.is_chosen()) {
-            let own = Balance::of([part.act]);
+            let (own, reads) = (Balance::of([part.act]), part.write.source.reads);
+            let lacks_source = has_forgotten_loss || sources.iter().any(|path| *path != part.act.path());
+            let may_be_computed = reads >= Reads::Document && lacks_source
+                || reads == Reads::Anything && (stranded.lacks_source || stranded.is_anything);
+            let keeps_added = may_be_computed || stranded.is_anything || is_unset;
             let is_new = matches!(part.act, Act::Edit(edit) if matches!(edit.kind, EditKind::Added(_)));
             let is_filled = own.lost().all(|scalar| scalar.is_blank || scalar.is_common && !scalar.is_number);
-            let written = if lost_words.is_empty() { BTreeSet::new() } else { new_words(part.act, false) };
-            let has_lost_text =
-                2 * written.intersection(&lost_words).count() > written.len().min(lost_words.len());
-            let is_kept = keeps_written || is_filled && keeps_added || has_lost_text;
+            let is_kept = may_be_computed
+                || stranded.is_unknown
+                || is_unset && stranded.is_anything
+                || is_filled && keeps_added;
             let is_last = own.gained().filter(|scalar| destroyed.has_gained(*scalar)).any(|scalar| {
                 let is_from_here = lost_at
                     .get(&scalar)
                     .is_some_and(|paths| paths.iter().any(|path| *path != part.act.path()));
                 is_new && keeps_added
-                    || stranded.has(own.growth(), false)
                     || !scalar.is_common && (is_kept || is_from_here || stranded.has(scalar, own.only_adds()))
             });
             if is_last && !part.act.path().is_some_and(|path| gone.contains(path)) {
@@ -341,6 +345,7 @@ impl<'w> Judgement<'w> {
         for part in self.losses() {
             found.has_loss = true;
             found.stranded.is_anything |= part.act.is_whole();
+            found.stranded.lacks_source |= Balance::is_removal(part.act) && !part.is_tied;
             found.stranded.add(&Balance::of([part.act]));
         }
         if self.rulings.stranded.count() > 0 {
@@ -369,12 +374,6 @@ impl<'w> Judgement<'w> {
     }
 }
 
-/// The words that an act has written, or that its undo would write.
-fn new_words(act: &Act, of_undo: bool) -> BTreeSet<String> {
-    let [before, after] = act.edit().map(|edit| edit.values().map(words)).unwrap_or_default();
-    if of_undo { &before - &after } else { &after - &before }
-}
-
 /// The conflict of a chosen act at a path with a later act.
 fn meeting(path: &str, later: &Part<'_>) -> Conflict {
     let reason = match later.act {
@@ -389,7 +388,7 @@ fn meeting(path: &str, later: &Part<'_>) -> Conflict {
         Some(_) if !later.write.is_chosen() => {
             Some("That is a transaction, which gives way only if it is chosen too")
         }
-        _ => later.act.is_rewrite().then_some("That statement has written the same value again"),
+        _ => later.act.is_rewrite().then_some(REWRITTEN),
     };
     let by = later.write.stamp.clone().map(|stamp| (stamp, later.write.source.time));
     Conflict {

@@ -5,7 +5,7 @@
 //! 3. Where documents depend on each other, a `rehearsal` repeats that without writing. It collects `rulings` about transactions and removals,
 //!    checks `constraints`, and forms `groups`.
 //! 4. `apply` sends the steps, and each `pack` of groups as a transaction. A step is conditional, so its shard finds the writes that the plan
-//!    has not seen.
+//!    has not seen. `rewrites` finds those that have changed nothing.
 
 mod paths;
 mod entry;
@@ -33,6 +33,7 @@ mod rehearsal;
 mod writer;
 mod pack;
 mod apply;
+mod rewrites;
 
 #[cfg(test)]
 mod tests;
@@ -47,7 +48,7 @@ use futures::FutureExt;
 use query::staged::Size;
 
 use self::apply::Mode;
-pub(super) use self::entry::{OF_TRANSACTIONS, UnitId};
+pub(super) use self::entry::{OF_TRANSACTIONS, Reads, UnitId};
 pub(super) use self::expiry::{EXPIRED, Expiry};
 pub(super) use self::forecast::Forecast;
 pub(super) use self::goal::{Goal, Terms};
@@ -100,7 +101,12 @@ impl History {
             if self.needs_rehearsal(cx, (goal, &plan), command.is_dry_run) {
                 self.rehearse(cx, goal, &mut plan).boxed().await?;
             }
-            self.apply(cx, (goal, plan, mode), &mut report, passed).boxed().await.map(|()| report)
+            let planned = plan.time;
+            self.apply(cx, (goal, plan, mode), &mut report, passed).boxed().await?;
+            if mode != Mode::Preview {
+                self.repeat_rewrites(cx, (goal, planned), &mut report).boxed().await?;
+            }
+            Ok(report)
         };
         if command.is_dry_run {
             *report = run(Mode::Preview, report.clone()).await?;

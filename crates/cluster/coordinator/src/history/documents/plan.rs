@@ -5,20 +5,18 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Author, CollectionId, EventPosition, Reservation, Result};
+use base::{Author, CollectionId, EventPosition, Reservation, Result, Timestamp};
 use catalog::Catalog;
 use cluster::{Cluster, OperationContext};
 use document::{DocBuf, DocWriter};
 use query::change_log::{Change, Event, HistoryRead};
 
 use super::course::{Course, Outcome};
-use super::entry::{Act, Entry, Origin, Role};
+use super::entry::{Entry, Origin, Role};
 use super::goal::Goal;
 use super::groups::Groups;
 use super::rulings::{Findings, Rulings};
 use super::step::{Ordinal, Step};
-use super::stranded::Stranded;
-use super::values::Balance;
 use crate::changes::Losses;
 use crate::history::History;
 use crate::history::shown::events_from;
@@ -51,6 +49,8 @@ impl Decision {
 /// See the module's comment.
 pub(super) struct Plan {
     catalog: Arc<Catalog>,
+    /// It has the events up to this time.
+    pub(super) time: Timestamp,
     /// The key of an entry is its collection, the key of its `_id`, and its position.
     pub(super) entries: Spool<Entry>,
     ahead: Option<Keyed<Entry>>,
@@ -74,7 +74,7 @@ impl History {
     /// Also returns what the logs have lost.
     pub(super) async fn plan(&self, cx: &OperationContext, goal: &Goal) -> Result<(Plan, Losses)> {
         let now = self.changes.present(cx, &goal.chooser.sight.scope).await?;
-        let collections = &goal.collections | &goal.abandoned;
+        let collections = goal.collections.clone();
         let period = (events_from(goal.first), now);
         let mut reader =
             self.changes.read_past(period, HistoryRead::Everything, move |own| collections.contains(&own.id));
@@ -82,7 +82,7 @@ impl History {
         let (mut entries, mut touched) = (Spool::new(&self.cluster, cx), KeyFilter::new(goal.counts.total()));
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         memory.set(size_of_val(&touched.0[..]))?;
-        let (mut has_units, mut may_conflict, mut rulings) = (false, false, goal.rulings.clone());
+        let (mut has_units, mut may_conflict) = (false, false);
         while let Some(events) = reader.next(cx).await? {
             for past in events {
                 let source = goal.source(&past);
@@ -91,16 +91,9 @@ impl History {
                 if is_chosen && past.logged.event.is_unchanged() {
                     continue;
                 }
-                if is_chosen && rulings.withholds {
-                    strand(
-                        &mut rulings.stranded,
-                        &past.logged.event,
-                        goal.abandoned.contains(&past.collection.id),
-                    );
-                }
                 let mut key = Vec::with_capacity(8 + id_key.len() + EventPosition::BYTES);
                 key.extend(past.collection.id.get().to_be_bytes().iter().chain(&id_key));
-                if !goal.collections.contains(&past.collection.id) || !touched.has(&key, is_chosen) {
+                if !touched.has(&key, is_chosen) {
                     continue;
                 }
                 key.extend(past.logged.position.to_bytes());
@@ -119,6 +112,7 @@ impl History {
         entries.finish(&self.cluster, cx).await?;
         let plan = Plan {
             catalog: self.cluster.catalog.copy(),
+            time: now,
             entries,
             ahead: None,
             ready: VecDeque::new(),
@@ -126,27 +120,13 @@ impl History {
             passed: 0,
             has_units,
             may_conflict,
-            rulings,
+            rulings: goal.rulings.clone(),
             found: Findings::default(),
             groups: Groups::default(),
             unchecked: 0,
             memory,
         };
-        let mut losses = reader.into_losses();
-        losses.collections.retain(|id, _| goal.collections.contains(id));
-        Ok((plan, losses))
-    }
-}
-
-/// Notes the values of a chosen event that may exist nowhere else, because a collection does not come back.
-fn strand(stranded: &mut Stranded, event: &Event, stays: bool) {
-    let is_merged =
-        || event.stamp.as_ref().is_some_and(|stamp| stamp.author.shape().starts_with("aggregate"));
-    match event.change {
-        Change::Insert(_) => {}
-        _ if stays => Act::all_of(event).iter().for_each(|act| stranded.add(&Balance::of([act]))),
-        _ if is_merged() => stranded.add_copies(&Balance::of(&Act::all_of(event))),
-        _ => {}
+        Ok((plan, reader.into_losses()))
     }
 }
 
@@ -225,6 +205,9 @@ impl Track {
 
     fn add(&mut self, entry: Entry, has_own_key: bool) {
         let event = &entry.event;
+        if event.is_missed_delete() {
+            return self.course.add(entry);
+        }
         let is_kept = |key: &&DocBuf| {
             let is_in_key =
                 |top: &str| key.as_raw().iter().any(|(path, _)| path.split('.').next() == Some(top));
@@ -239,13 +222,13 @@ impl Track {
 
 /// The position of an event's document among those with its `_id`, or the next free one.
 fn track_of(tracks: &[Track], event: &Event) -> usize {
-    let is_insert = matches!(event.change, Change::Insert(_));
+    let is_absent = matches!(event.change, Change::Insert(_)) || event.is_missed_delete();
     let names = |key: &DocBuf| Vec::from_iter(key.as_raw().iter().map(|(name, _)| name.to_owned()));
     // A reshard may have given the collection another key.
     let is_other = |track: &Track| {
         track.key.as_ref().zip(event.key.as_ref()).is_some_and(|(own, key)| names(own) == names(key))
     };
-    let may_be = |track: &Track| track.is_deleted == is_insert && (is_insert || !is_other(track));
+    let may_be = |track: &Track| track.is_deleted == is_absent && (is_absent || !is_other(track));
     let same = tracks.iter().position(|track| track.key.is_some() && track.key == event.key);
     same.or_else(|| tracks.iter().rposition(may_be)).unwrap_or(tracks.len().min(NAMESAKES_MAX))
 }

@@ -1,7 +1,7 @@
-//! Finds the deletes and unsets near the chosen statements that are not chosen (`docs/decisions/144-an-undo-destroys-nothing.md`).
+//! Finds the data that the chosen statements may have read, and that others have destroyed (`docs/decisions/144-an-undo-destroys-nothing.md`).
 //!
-//! The history does not say what a statement has read. So any such removal may be the other half of a move, and what the statements have
-//! written may be the last copy. A removal does not count if its values are back, or if the chosen statements had written them.
+//! The history does not say what a statement has read. So any such loss may be the other half of a move, and what the statements have
+//! written may be the last copy. A loss does not count if its values are back, or were written by the statements or after them.
 //!
 //! Always holds: it changes nothing, and its memory is bounded. What it has no room for counts as missing.
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use base::{CollectionId, Result, Stamp, StatementId, Timestamp};
 use cluster::OperationContext;
-use query::change_log::{Change, Event, HistoryRead, Selection};
+use query::change_log::{Change, HistoryRead, Selection};
 
 use super::entry::Act;
 use super::stranded::{COPIES_MAX, Stranded};
@@ -19,28 +19,38 @@ use crate::changes::{PastEvent, Watched};
 use crate::history::History;
 use crate::history::survey::{Chooser, undo_of};
 
-/// Most removed values, and most values and documents of the chosen statements, that a search remembers.
+/// Most entries in each set of a search.
 const REMEMBERED_MAX: usize = 200_000;
 /// About the memory of each.
 const REMEMBERED_BYTES: usize = 96;
 
-/// Where and when a removal is near the chosen statements.
+/// Where and when a loss is near the chosen statements.
 pub(in crate::history) struct Vicinity {
     /// The id of the undo.
     pub(in crate::history) undo: StatementId,
-    /// The users and applications of the statements. Their removals count in all databases, from `since` on.
+    /// The users and applications of the statements. Their removals count from `since` on.
     pub(in crate::history) authors: BTreeSet<(String, String)>,
     pub(in crate::history) since: Timestamp,
-    /// The databases of the statements. Some removals of other authors count there, from the `first` statement on.
-    pub(in crate::history) databases: BTreeSet<String>,
+    /// The times of the first and the last statement, and the databases of all.
     pub(in crate::history) first: Timestamp,
-    /// The collections into which the statements have inserted. Anybody's delete of one of these `_id`s counts in all
-    /// databases, and an unset under such an `_id` counts in `databases`.
-    pub(in crate::history) filled: BTreeSet<CollectionId>,
-    /// Whether the undo removes a collection, whose `_id`s have no events. Then anybody's delete counts.
-    pub(in crate::history) removes_collection: bool,
-    /// The collections that go as a whole.
+    pub(in crate::history) last: Timestamp,
+    pub(in crate::history) databases: BTreeSet<String>,
+    /// Whether one of them may have copied data from other documents.
+    pub(in crate::history) may_copy: bool,
+    /// The collections that they have written to, and those that go as a whole.
+    pub(in crate::history) written: BTreeSet<CollectionId>,
     pub(in crate::history) leaving: BTreeSet<CollectionId>,
+}
+
+/// How much a loss withholds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Weight {
+    /// It counts only if the statements have written the same value.
+    IfCopied,
+    /// It may be the source of whatever a client has computed.
+    Source,
+    /// It is a removal by an author of the statements.
+    Own,
 }
 
 impl Vicinity {
@@ -53,12 +63,34 @@ impl Vicinity {
             self.authors.iter().any(|(user, name)| user == author.user() && name == author.application())
         })
     }
+
+    /// The weight of what an event has removed or overwritten.
+    fn weight(
+        &self,
+        past @ PastEvent { collection, logged }: &PastEvent,
+        is_removal: bool,
+    ) -> Option<Weight> {
+        let stamp = logged.event.stamp.as_ref();
+        let (is_own, is_later) = (self.has_author(stamp), logged.position.time >= self.first);
+        let is_beside = self.has_database(collection);
+        let has_user =
+            stamp.is_some_and(|own| self.authors.iter().any(|(user, _)| user == own.author.user()));
+        match () {
+            () if is_undo(past) || self.leaving.contains(&collection.id) => None,
+            () if is_own && is_removal => Some(Weight::Own),
+            () if !self.may_copy => {
+                (is_later && is_beside && logged.event.change == Change::Delete).then_some(Weight::IfCopied)
+            }
+            () if is_later && (is_own || is_removal && (is_beside || has_user)) => Some(Weight::Source),
+            () => (is_later || is_own).then_some(Weight::IfCopied),
+        }
+    }
 }
 
 /// What is gone near the chosen statements.
 #[derive(Clone, Default)]
 pub(in crate::history) struct Missing {
-    /// A sentence about one removal. `None` if nothing is missing.
+    /// A sentence about one loss. `None` if nothing is missing.
     pub(in crate::history) cause: Option<String>,
     pub(super) values: Stranded,
 }
@@ -76,11 +108,11 @@ impl Missing {
 type Place = (CollectionId, u64);
 
 #[derive(Clone)]
-struct Removal {
+struct Loss {
     collection: Arc<Watched>,
     statement: Option<StatementId>,
-    /// Whether an author of the chosen statements has made it.
-    is_own: bool,
+    weight: Weight,
+    is_removal: bool,
     is_back: bool,
 }
 
@@ -88,17 +120,18 @@ struct Removal {
 struct Search {
     /// The values that the chosen statements have written. `None` stands for an inserted document.
     written: BTreeSet<(Place, Option<Scalar>)>,
-    inserted_ids: BTreeSet<u64>,
-    /// How many inserted documents have each value. To overwrite the original of such a copy is a removal too.
+    /// The same for other statements after the last chosen write.
+    newer: BTreeSet<(Place, Option<Scalar>)>,
+    /// How many documents have got each value from the chosen statements.
     copies: BTreeMap<Scalar, usize>,
-    removed: BTreeMap<Place, BTreeMap<Scalar, Removal>>,
-    removed_count: usize,
-    /// A removal whose values are not known.
-    unknown: Option<Removal>,
+    lost: BTreeMap<Place, BTreeMap<Scalar, Loss>>,
+    lost_count: usize,
+    /// The heaviest loss whose values are not known.
+    unknown: Option<Loss>,
 }
 
 impl History {
-    /// Adds the deletes and unsets up to `now`, and the losses of the history since the statements.
+    /// Adds the deletes, unsets and overwrites up to `now`, and the losses of the history since the statements.
     pub(in crate::history) async fn find_removals(
         &self,
         cx: &OperationContext,
@@ -108,13 +141,12 @@ impl History {
     ) -> Result<()> {
         // Outlines are cheap, and tell which collections must be read: first those of the authors, then those of anybody.
         let only_author = vicinity.authors.first().filter(|_| vicinity.authors.len() == 1).cloned();
-        let (mut suspects, mut losses) = (BTreeSet::new(), BTreeMap::new());
-        let has_inserted = !vicinity.filled.is_empty();
+        let (mut suspects, mut losses, mut from) = (BTreeSet::new(), BTreeMap::new(), vicinity.first);
         for (since, author, is_anybody) in
             [(vicinity.since, only_author, false), (vicinity.first, None, true)]
         {
             let (user, application) = author.unzip();
-            let databases = (is_anybody && !has_inserted).then(|| vicinity.databases.clone());
+            let databases = (is_anybody && !vicinity.may_copy).then(|| vicinity.databases.clone());
             let read =
                 HistoryRead::Outlines(Selection { user, application, until: now, ..Selection::default() });
             let mut reader =
@@ -123,18 +155,13 @@ impl History {
                         && databases.as_ref().is_none_or(|all| all.contains(&namespace.database))
                 });
             while let Some(events) = reader.next(cx).await? {
-                for past in &events {
-                    let event = &past.logged.event;
-                    let is_beside = vicinity.has_database(&past.collection);
-                    let may_remove = match event.change {
-                        Change::Insert(_) => false,
-                        Change::Delete if is_anybody && (has_inserted || vicinity.removes_collection) => true,
-                        _ if is_anybody && has_inserted && is_beside => true,
-                        _ => vicinity.has_author(event.stamp.as_ref()),
-                    };
-                    suspects.extend(
-                        (may_remove && !is_undo(past) && !chooser.has(past)).then_some(past.collection.id),
-                    );
+                for past in
+                    events.iter().filter(|past| !matches!(past.logged.event.change, Change::Insert(_)))
+                {
+                    if vicinity.weight(past, true).is_some() && !chooser.has(past) {
+                        suspects.insert(past.collection.id);
+                        from = from.min(past.logged.position.time);
+                    }
                 }
             }
             losses = reader.into_losses().collections;
@@ -151,36 +178,44 @@ impl History {
         if suspects.is_empty() {
             return Ok(());
         }
-        suspects.extend(&vicinity.filled);
+        suspects.extend(&vicinity.written);
         let mut search = Search::default();
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         let is_suspect = move |own: &Watched| suspects.contains(&own.id);
-        let mut reader = self.changes.read_past((vicinity.since, now), HistoryRead::Everything, is_suspect);
-        while search.unknown.as_ref().is_none_or(|removal| !removal.is_own)
+        let mut reader = self.changes.read_past((from, now), HistoryRead::Everything, is_suspect);
+        while search.unknown.as_ref().is_none_or(|loss| loss.weight < Weight::Own)
             && let Some(events) = reader.next(cx).await?
         {
             events.iter().for_each(|past| search.add(chooser, vicinity, past));
-            let Search { written, inserted_ids, copies, removed_count, .. } = &search;
-            memory.set(
-                REMEMBERED_BYTES * (written.len() + inserted_ids.len() + copies.len() + removed_count),
-            )?;
+            let Search { written, newer, copies, lost_count, .. } = &search;
+            memory.set(REMEMBERED_BYTES * (written.len() + newer.len() + copies.len() + lost_count))?;
         }
-        let describe = |Removal { collection, statement, .. }: &Removal| {
-            let who = statement
-                .map_or_else(|| "a write without a history".to_owned(), |id| format!("the statement {id}"));
-            let name = chooser.sight.shown(&collection.namespace);
-            format!("{who} has deleted or unset data in {name}, and is not chosen")
-        };
-        search.unknown.iter().for_each(|removal| missing.add(describe(removal), removal.is_own));
-        for (scalar, removal) in search.removed.values().flatten().filter(|(_, removal)| !removal.is_back) {
-            if missing.cause.is_none() {
-                missing.add(describe(removal), false);
-            }
+        let known = search
+            .lost
+            .iter()
+            .flat_map(|(place, all)| all.iter().map(move |(scalar, loss)| (Some((*place, *scalar)), loss)));
+        for (value, loss) in search.unknown.iter().map(|loss| (None, loss)).chain(known) {
             // The conflicts must not tell the values of a collection that the client may not see.
-            match chooser.sight.may_see(&removal.collection.namespace) {
-                true if scalar.is_common => {}
-                true if removal.is_own => missing.values.add_removed(*scalar),
-                _ => missing.values.is_unknown |= removal.is_own,
+            let value = value.filter(|_| chooser.sight.may_see(&loss.collection.namespace));
+            let is_copied = value.is_some_and(|value| search.is_copied(vicinity, value, loss));
+            if loss.is_back || loss.weight == Weight::IfCopied && !is_copied {
+                continue;
+            }
+            missing.cause.get_or_insert_with(|| {
+                let id = loss.statement.map(|id| format!("the statement {id}"));
+                let who = id.as_deref().unwrap_or("a write without a history");
+                let name = chooser.sight.shown(&loss.collection.namespace);
+                format!("{who} has deleted or overwritten data in {name}, and is not chosen")
+            });
+            let (values, is_own) = (&mut missing.values, loss.weight == Weight::Own);
+            values.lacks_source = true;
+            values.is_anything |= is_own;
+            match value {
+                Some((_, scalar)) if !scalar.is_common && loss.is_removal && (is_own || is_copied) => {
+                    values.add_removed(scalar)
+                }
+                Some(_) => {}
+                None => values.is_unknown |= is_own,
             }
         }
         Ok(())
@@ -197,64 +232,82 @@ impl Search {
         let (event, stamp) = (&logged.event, logged.event.stamp.as_ref());
         let Some(id) = event.id_key().map(|key| document::key::hash(&key)) else { return };
         let (place, statement) = ((collection.id, id), stamp.map(|stamp| stamp.statement));
-        let (is_undo, is_delete) = (is_undo(past), event.change == Change::Delete);
-        if !is_undo && chooser.has(past) {
-            return self.add_chosen(place, event);
-        }
         // A second run must find what the first has found.
         if statement.is_some_and(|own| [vicinity.undo, undo_of(vicinity.undo)].contains(&own)) {
             return;
         }
-        let is_own = vicinity.has_author(stamp);
-        let is_beside = vicinity.has_database(collection);
-        let is_inserted = self.inserted_ids.contains(&id) || self.inserted_ids.len() >= REMEMBERED_MAX;
-        let may_be_original = logged.position.time >= vicinity.first
-            && (is_inserted && (is_delete || is_beside)
-                || vicinity.removes_collection && is_delete && is_beside);
-        let is_near = (is_own || may_be_original) && !is_undo && !vicinity.leaving.contains(&collection.id);
-        let is_near = is_near && !self.written.contains(&(place, None));
-        if is_delete && !is_undo {
-            self.written.remove(&(place, None));
-        }
-        if !is_near && !self.removed.contains_key(&place) {
+        let (acts, is_insert) = (Act::all_of(event), matches!(event.change, Change::Insert(_)));
+        let change = Balance::of(&acts);
+        let remember = |set: &mut BTreeSet<(Place, Option<Scalar>)>| match () {
+            () if set.len() >= REMEMBERED_MAX => {}
+            () if is_insert => _ = set.insert((place, None)),
+            () => set.extend(change.gained().map(|scalar| (place, Some(scalar)))),
+        };
+        if !is_undo(past) && chooser.has(past) {
+            remember(&mut self.written);
+            self.newer.clear();
+            let has_room = self.copies.len() < REMEMBERED_MAX;
+            for scalar in change.gained().filter(|scalar| has_room && !scalar.is_common) {
+                *self.copies.entry(scalar).or_default() += 1;
+            }
             return;
         }
-        let acts = Act::all_of(event);
-        let removal = Removal { collection: Arc::clone(collection), statement, is_own, is_back: false };
-        let is_copied = |scalar: Scalar| self.copies.get(&scalar).is_some_and(|count| *count <= COPIES_MAX);
-        let removes =
-            |act: &&Act| is_near && (Balance::is_removal(act) || Balance::of([*act]).lost().any(is_copied));
-        let (change, removing) = (Balance::of(&acts), Vec::from_iter(acts.iter().filter(removes)));
-        if removing.iter().any(|act| act.lacks_past() || self.removed_count >= REMEMBERED_MAX) {
-            self.unknown = self.unknown.take().filter(|earlier| earlier.is_own).or(Some(removal));
-            return;
-        }
-        for scalar in Balance::of(removing).lost().filter(|scalar| change.has_lost(*scalar)) {
-            if !self.written.contains(&(place, Some(scalar))) {
-                self.removed.entry(place).or_default().insert(scalar, removal.clone());
-                self.removed_count += 1;
+        let is_new = |value| self.written.contains(&(place, value)) || self.newer.contains(&(place, value));
+        let mut found = Vec::new();
+        for act in acts.iter().filter(|_| !is_insert && !is_new(None)) {
+            let is_removal = Balance::is_removal(act);
+            let Some(weight) = vicinity.weight(past, is_removal) else { continue };
+            let loss =
+                Loss { collection: Arc::clone(collection), statement, weight, is_removal, is_back: false };
+            // The lighter losses leave room for the removals of the authors, whose values matter most.
+            let is_full = self.lost_count >= REMEMBERED_MAX / if weight == Weight::Own { 1 } else { 2 };
+            if act.lacks_past() {
+                found.push((None, loss));
+                continue;
+            }
+            for scalar in Balance::of([act]).lost().filter(|scalar| is_removal || !scalar.is_common) {
+                let may_count = weight > Weight::IfCopied
+                    || logged.position.time < vicinity.last
+                    || self.is_copied(vicinity, (place, scalar), &loss);
+                if may_count && change.has_lost(scalar) && !is_new(Some(scalar)) {
+                    found.push(((!is_full).then_some(scalar), loss.clone()));
+                }
             }
         }
-        for (scalar, earlier) in self.removed.get_mut(&place).into_iter().flatten() {
-            // The undo of an undo removes the value again.
-            earlier.is_back =
-                change.has_gained(*scalar) || earlier.is_back && !(is_undo && change.has_lost(*scalar));
+        for (scalar, loss) in found {
+            match scalar {
+                Some(scalar) => {
+                    let known = self.lost.entry(place).or_default().insert(scalar, loss);
+                    self.lost_count += usize::from(known.is_none());
+                }
+                None => {
+                    self.unknown = self.unknown.take().into_iter().chain([loss]).max_by_key(|own| own.weight)
+                }
+            }
+        }
+        for (scalar, earlier) in self.lost.get_mut(&place).into_iter().flatten() {
+            earlier.is_back = change.has_gained(*scalar) || earlier.is_back && !change.has_lost(*scalar);
+        }
+        if is_undo(past) {
+            return;
+        }
+        // An update that moves its document to another shard deletes and inserts it.
+        let is_old = is_insert && self.lost.contains_key(&place);
+        if event.change == Change::Delete {
+            self.written.remove(&(place, None));
+        } else if logged.position.time > vicinity.last && !is_old && vicinity.weight(past, true).is_some() {
+            remember(&mut self.newer);
         }
     }
 
-    fn add_chosen(&mut self, place: Place, event: &Event) {
-        let is_insert = matches!(event.change, Change::Insert(_));
-        self.inserted_ids.extend((is_insert && self.inserted_ids.len() < REMEMBERED_MAX).then_some(place.1));
-        if self.written.len() >= REMEMBERED_MAX {
-            return;
-        }
-        self.written.extend(is_insert.then_some((place, None)));
-        for scalar in Balance::of(&Act::all_of(event)).gained() {
-            if !is_insert {
-                self.written.insert((place, Some(scalar)));
-            } else if scalar.is_telling() && self.copies.len() < REMEMBERED_MAX {
-                *self.copies.entry(scalar).or_default() += 1;
+    /// Whether the statements have written a lost value elsewhere. Changing numbers, and a constant such as a status, agree by chance.
+    fn is_copied(&self, vicinity: &Vicinity, (place, scalar): (Place, Scalar), loss: &Loss) -> bool {
+        let Some(count) = self.copies.get(&scalar) else { return false };
+        let is_elsewhere = loss.is_removal && !vicinity.written.contains(&place.0);
+        !self.written.contains(&(place, Some(scalar)))
+            && match scalar.is_number {
+                true => *count <= COPIES_MAX && loss.is_removal && vicinity.may_copy,
+                false => *count <= COPIES_MAX || is_elsewhere,
             }
-        }
     }
 }

@@ -16,7 +16,9 @@ pub(super) const COPIES_MAX: usize = 3;
 /// Values that were removed, and that the undo does not bring back. A copy of one may be the last.
 #[derive(Clone, Default)]
 pub(super) struct Stranded {
-    /// Whether any added field may be such a copy.
+    /// Whether data is gone from which a client may have computed any value that it has written.
+    pub(super) lacks_source: bool,
+    /// Whether any added field may be such a copy, even one of a statement that reads no other document.
     pub(super) is_anything: bool,
     /// Whether even a value that has replaced another one may be a copy, because the missing values are not known.
     pub(super) is_unknown: bool,
@@ -41,7 +43,7 @@ struct Loss {
 
 impl Stranded {
     pub(super) fn is_empty(&self) -> bool {
-        !self.is_anything && self.known.is_empty()
+        !self.lacks_source && !self.is_anything && self.known.is_empty()
     }
 
     pub(super) fn count(&self) -> usize {
@@ -77,13 +79,6 @@ impl Stranded {
         self.raise(scalar, Loss { evidence: Evidence::Removed, times });
     }
 
-    /// Adds what a change has copied from a place that may be gone.
-    pub(super) fn add_copies(&mut self, change: &Balance) {
-        for scalar in change.gained().filter(|scalar| !scalar.is_common) {
-            self.raise(scalar, Loss { evidence: Evidence::Moved, times: 1 });
-        }
-    }
-
     /// Returns whether the value is new, or has more evidence now.
     fn raise(&mut self, scalar: Scalar, Loss { evidence, times }: Loss) -> bool {
         let before = self.evidence(scalar);
@@ -98,6 +93,7 @@ impl Stranded {
     /// Returns whether it has grown.
     pub(super) fn merge(&mut self, other: Stranded, exchanges: Exchanges) -> bool {
         let mut has_grown = other.is_anything && !std::mem::replace(&mut self.is_anything, true);
+        has_grown |= other.lacks_source && !std::mem::replace(&mut self.lacks_source, true);
         for (scalar, loss) in other.known {
             has_grown |= self.raise(scalar, loss);
         }
@@ -152,8 +148,7 @@ impl Exchanges {
             let may_be_copy = |scalar: &Scalar| {
                 scalar.is_telling() || stranded.evidence(*scalar) >= Some(Evidence::Removed)
             };
-            let written = BTreeSet::from_iter(change.gained().chain([change.growth()]).filter(may_be_copy));
-            self.written.extend(written.into_iter().map(|scalar| (scalar, number)));
+            self.written.extend(change.gained().filter(may_be_copy).map(|scalar| (scalar, number)));
             self.overwritten.extend(change.lost().filter(Scalar::is_telling).map(|scalar| (number, scalar)));
         }
     }

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use query::change_log::{Change, Event, Past};
 
 use super::course::{Course, Outcome};
-use super::entry::{Entry, Origin, Role, Source};
+use super::entry::{Entry, Origin, Reads, Role, Source};
 use super::rulings::{Findings, Rulings};
 use super::step::Remedy;
 use crate::history::report::Conflict;
@@ -167,7 +167,8 @@ impl Model {
         for (number, role) in self.roles.iter().enumerate() {
             let role = if is_forced && *role == Role::Other { Role::Overruled } else { *role };
             let origin = if role == Role::Chosen { Origin::Client } else { self.origins[number] };
-            let source = Source { role, origin, unit: None, time: Timestamp::default() };
+            let source =
+                Source { role, origin, unit: None, time: Timestamp::default(), reads: Reads::Nothing };
             self.event(number).into_iter().for_each(|event| course.add(Entry { source, event }));
         }
         let rulings = Rulings { is_forced, ..Rulings::default() };

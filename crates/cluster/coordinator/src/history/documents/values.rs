@@ -15,12 +15,6 @@ use super::entry::Act;
 const SUBSET_NUMBERS_MAX: usize = 8;
 /// The share of the changed numbers by which rounding may miss their sum.
 const ROUNDING: f64 = 4.0 * f64::EPSILON;
-/// Amounts are compared in millionths, because their sums are rounded.
-const AMOUNT_PARTS: f64 = 1e6;
-/// Shorter words agree by chance.
-const WORD_BYTES_MIN: usize = 3;
-/// Most words of some values that count.
-const WORDS_MAX: usize = 10_000;
 
 /// The hash of a value that is no document and no array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,11 +103,6 @@ impl Balance {
         self.counts.iter().filter(|(_, count)| **count < 0).map(|(scalar, _)| *scalar)
     }
 
-    /// The amount by which its numbers have grown.
-    pub(super) fn growth(&self) -> Scalar {
-        Scalar::of(&Value::Double((self.growth * AMOUNT_PARTS).round() / AMOUNT_PARTS))
-    }
-
     pub(super) fn has_gained(&self, scalar: Scalar) -> bool {
         self.counts.get(&scalar).is_some_and(|count| *count > 0)
     }
@@ -143,22 +132,6 @@ impl Balance {
         self.magnitude += number.map_or(0.0, f64::abs);
         *self.counts.entry(Scalar::of(&value)).or_default() += i64::from(sign);
     }
-}
-
-/// The words of the texts in some values, by which a text is recognised after it was split or joined.
-pub(super) fn words<'v>(values: impl IntoIterator<Item = RawElement<'v>>) -> BTreeSet<String> {
-    let (mut waiting, mut words) = (Vec::from_iter(values), BTreeSet::new());
-    while let Some(value) = waiting.pop() {
-        if value.is_document() || value.is_array() {
-            waiting.extend(fields(RawDoc::new(value.value)));
-        } else if let Some(Value::String(text)) = value.decode() {
-            let own = text
-                .split(|letter: char| !letter.is_alphanumeric())
-                .filter(|word| word.len() >= WORD_BYTES_MIN);
-            words.extend(own.take(WORDS_MAX.saturating_sub(words.len())).map(str::to_lowercase));
-        }
-    }
-    words
 }
 
 pub(super) fn fields(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
