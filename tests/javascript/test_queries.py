@@ -211,23 +211,50 @@ def test_map_reduce(db, orders):
     "emit(0, nested.list.push(1))",
     "globalThis.own = (globalThis.own ?? 0) + 1; emit(0, own)",
     "(globalThis.own ??= new Set()).add(this._id); emit(0, own.size)",
+    "globalThis.first ??= this._id; emit(0, first)",
+    "if (this._id == 77) last = 1; emit(0, typeof last)",
+    "globalThis.next ??= (n => () => ++n)(0); emit(0, next())",
+    "print = (+print || 0) + 1; emit(0, print)",
+    "emit(0, Math.n = (Math.n || 0) + 1)",
+    "Math[this.kind] = 1; emit(0, 1)",
+    "Math.random = (n => () => ++n)(0); emit(0, 1)",
+    "emit(0, String.prototype.n = (''.n || 0) + 1)",
+    "const base = Object.getPrototypeOf([]); emit(0, base.n = (base.n || 0) + 1)",
+    "emit(0, [].push.n = ([].push.n || 0) + 1)",
+    "emit(0, emit.n = (emit.n || 0) + 1)",
+    "const self = arguments.callee; emit(0, self.n = (self.n || 0) + 1)",
+    "/(0)$/.test(this._id); emit(0, RegExp.$1)",
 ])
 def test_map_reduce_refuses_to_carry_state_between_calls(db, orders, script):
     scope = {"number": 0, "seen": {}, "nested": {"list": [{"isOdd": False}]}}
-    with pytest.raises(OperationFailure, match="changes the global variable"):
+    with pytest.raises(OperationFailure, match="share no state"):
         db.command("mapReduce", orders.name, **{**COUNTING, "map": f"function () {{ {script} }}", "scope": scope}, out={"inline": 1})
 
 
-def test_a_function_cannot_number_its_calls(orders):
-    with pytest.raises(OperationFailure, match="changes the global variable 'row'"):
-        list(orders.aggregate([{"$set": {"v": function("try { row += 1 } catch (error) { row = 0 } return row")}}]))
+@pytest.mark.parametrize("count", [1, COUNT])
+@pytest.mark.parametrize(("body", "error"), [
+    ("function () { try { row += 1 } catch (error) { row = 0 } return row }", "reads 'row'"),
+    ("function f() { return f.row = (f.row || 0) + 1 }", "changes its own function"),
+    ("function () { var row = 0; return function () { return ++row } }()", "not a single function"),
+    ("function () { return ++row }; var row = 0", "not a single function"),
+    ("function () { return ++this.row }.bind({row: 0})", "not a single function"),
+])
+def test_a_function_cannot_number_its_calls(orders, count, body, error):
+    with pytest.raises(OperationFailure, match=error):
+        list(orders.aggregate([{"$match": {"_id": {"$lt": count}}}, {"$set": {"v": {"$function": {"body": body, "args": [], "lang": "js"}}}}]))
+
+
+def test_an_accumulator_keeps_nothing_beside_its_state(orders):
+    counting = {**SUM, "init": "function () { total = 0; return {sum: 0} }", "accumulate": "function (state, n) { return {sum: total += n} }"}
+    with pytest.raises(OperationFailure, match="reads 'total'"):
+        list(orders.aggregate([{"$group": {"_id": "$kind", "v": {"$accumulator": {**counting, "lang": "js"}}}}]))
 
 
 def test_global_variables_may_be_temporary_or_constant(db, orders):
     script = """function () {
-        sum = 0; parts = []; globalThis.table ??= {one: 1};
+        sum = 0; parts = []; table = {one: Math.abs(-1)}; if (this._id > 77) late = 1; delete again; again = 1;
         for (i = 0; i < rates.list.length; i++) { sum += rates.list[i]; parts.push(i) }
-        if (pattern.test("ab")) emit(0, sum * table.one + parts.length + since.getTime())
+        if (pattern.test("ab") && RegExp.lastMatch == "a") emit(0, sum * table.one + parts.length + since.getTime())
     }"""
     scope = {"rates": {"list": [1, 2]}, "pattern": re.compile("a"), "since": datetime.datetime(1970, 1, 1)}
     reply = db.command("mapReduce", orders.name, **{**COUNTING, "map": script, "scope": scope}, out={"inline": 1})

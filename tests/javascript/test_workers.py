@@ -76,12 +76,14 @@ def test_the_setting(processes, tmp_path):
 
 
 def test_no_state_passes_between_operations(c):
-    assert c.find_one({"$where": "Object.prototype.left = globalThis.kept = 1"})
+    assert c.find_one({"$where": "globalThis.kept = 1"})
+    with pytest.raises(OperationFailure, match="changes the built-in"):
+        c.find_one({"$where": "Object.prototype.left = 1"})
     assert c.find_one({"$where": "typeof kept == 'undefined' && !({}).left"})
 
     # There are more operations than workers, and each has many batches.
     def sees_only_itself(number):
-        body = f"function (a) {{ return a && (globalThis.owner ??= {number}) == {number} }}"
+        body = f"function (a) {{ own{number} = 1; return a && Object.keys(globalThis).filter(name => /^own/.test(name)).length == 1 }}"
         calls = {"input": {"$range": [0, 20]}, "initialValue": True, "in": {"$function": {"body": body, "args": ["$$value"], "lang": "js"}}}
         return c.find_one({"$expr": {"$reduce": calls}})
 

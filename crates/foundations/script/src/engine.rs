@@ -27,8 +27,8 @@ const MODULES: [(&str, &str); 7] = [
     ("types", include_str!("js/types.js")),
     ("documents", include_str!("js/documents.js")),
     ("helpers", include_str!("js/helpers.js")),
+    ("state", include_str!("js/state.js")),
     ("legacy", include_str!("js/legacy.js")),
-    ("globals", include_str!("js/globals.js")),
     ("roles", include_str!("js/roles.js")),
 ];
 
@@ -39,29 +39,29 @@ pub(crate) struct Engine {
     programs: BTreeMap<Vec<u8>, Persistent<Function<'static>>>,
     context: Context,
     heap_bytes: usize,
-    globals: GlobalsCheck,
+    state: StateCheck,
 }
 
-/// Decides when `js/globals.js` looks for changed global variables: at the end of each batch, and after the first calls, because a
+/// Decides when `js/state.js` looks for state: at the end of each batch, and after the first calls, because a
 /// batch may change a value and change it back.
 #[derive(Default)]
-struct GlobalsCheck {
+struct StateCheck {
     calls: u64,
     /// Whether scripts have made global variables of their own.
     is_watching: bool,
 }
 
-impl GlobalsCheck {
+impl StateCheck {
     fn begin_call(&mut self, bridge: &Object<'_>) -> Result<()> {
         self.calls += 1;
         if self.is_watching { call(bridge, "beginCall", ()) } else { Ok(()) }
     }
 
-    fn end_call(&mut self, bridge: &Object<'_>, ends_batch: bool) -> Result<()> {
-        if ends_batch || self.calls.is_power_of_two() {
-            self.is_watching = call(bridge, "checkGlobals", ())?;
-        }
-        Ok(())
+    /// Returns whether the batch must begin again, because its calls may have read variables that were not watched yet.
+    fn end_call(&mut self, bridge: &Object<'_>, ends_batch: bool) -> Result<bool> {
+        let has_new = (ends_batch || self.calls.is_power_of_two()) && call(bridge, "checkState", ())?;
+        self.is_watching |= has_new;
+        Ok(has_new)
     }
 }
 
@@ -78,13 +78,7 @@ impl Engine {
             Ok(bridge) => Ok(Persistent::save(&ctx, bridge)),
             Err(error) => Err(failure(rquickjs::CaughtError::from_error(&ctx, error).to_string())),
         })?;
-        Ok(Engine {
-            bridge,
-            programs: BTreeMap::new(),
-            context,
-            heap_bytes,
-            globals: GlobalsCheck::default(),
-        })
+        Ok(Engine { bridge, programs: BTreeMap::new(), context, heap_bytes, state: StateCheck::default() })
     }
 
     /// Adds the results of the first calls to the reply, up to one that fails.
@@ -94,7 +88,7 @@ impl Engine {
             let function = self.compiled(&bridge, program);
             let spreads = matches!(RawDoc::new(program).get("role"), Some(Stored::String("function")));
             function
-                .and_then(|function| run_calls(&bridge, &function, spreads, calls, &mut self.globals, reply))
+                .and_then(|function| run_calls(&bridge, &function, spreads, calls, &mut self.state, reply))
                 .map_err(|error| {
                     describe(&bridge, &error).unwrap_or_else(|| {
                         let message = format!(
@@ -122,21 +116,26 @@ fn run_calls<'js>(
     function: &Function<'js>,
     spreads: bool,
     calls: &[Bytes],
-    globals: &mut GlobalsCheck,
+    state: &mut StateCheck,
     reply: &mut Message,
 ) -> Result<()> {
     let (began, mut bytes) = (Instant::now(), 0);
-    for (done, arguments) in (1..).zip(calls) {
-        globals.begin_call(bridge)?;
+    while let Some(arguments) = calls.get(reply.documents.len()) {
+        state.begin_call(bridge)?;
         let value: Value<'js> = match spreads {
             true => function.call_arg(spread(bridge, arguments)?)?,
             false => function.call((field(bridge, arguments, VALUE_FIELD)?,))?,
         };
         let result = encode(bridge, &value)?;
         bytes += result.len();
-        let ends_batch = done == calls.len() || bytes >= REPLY_BYTES || began.elapsed() >= TURN;
+        let ends_batch =
+            reply.documents.len() + 1 == calls.len() || bytes >= REPLY_BYTES || began.elapsed() >= TURN;
         // The earlier results of the batch may depend on the change.
-        globals.end_call(bridge, ends_batch).inspect_err(|_| reply.documents.clear())?;
+        if state.end_call(bridge, ends_batch).inspect_err(|_| reply.documents.clear())? {
+            reply.documents.clear();
+            bytes = 0;
+            continue;
+        }
         reply.documents.push(result);
         if ends_batch {
             break;

@@ -3,7 +3,7 @@
 import { bridge, describe, fail } from "./host.js";
 import { MaxKey, MinKey, PARTS, Timestamp, make } from "./types.js";
 import { STATE, load, wrap } from "./documents.js";
-import { beginCall, checkGlobals } from "./globals.js";
+import { beginCall, checkState } from "./state.js";
 import { compile, prepare } from "./roles.js";
 
 function raise(kind, first, second) {
@@ -32,5 +32,5 @@ function lower(value, isResult) {
   return ["object", state?.read, entries];
 }
 
-Object.assign(bridge, { beginCall, checkGlobals, describe, fail, isPositive: (value) => value > 0, lower, prepare, raise, wellFormed: (text) => text.toWellFormed(), wrap });
+Object.assign(bridge, { beginCall, checkState, describe, fail, isPositive: (value) => value > 0, lower, prepare, raise, wellFormed: (text) => text.toWellFormed(), wrap });
 export { bridge };

@@ -1,6 +1,7 @@
 // Behaviour of MongoDB's engine that the standard leaves open, and on which scripts rely.
 
 import { bridge, define } from "./host.js";
+import { acceptChange, temporary } from "./state.js";
 
 /** Shorter ranges are sorted by insertion. */
 const MERGED_MIN = 10;
@@ -54,19 +55,20 @@ define(Array.prototype, {
 /** Adds `RegExp.$1` to `$9` and `lastMatch`. That slows all matches down, so it is only for scripts that name them. */
 export function keepLastMatch() {
   if ("$1" in RegExp) return;
-  let groups = [];
+  const groups = temporary("RegExp.$1", []);
   // The engine finds all matches before it replaces the first.
   const inTurn = (replacer) => (...found) => {
-    groups = found.slice(0, found.findIndex((part) => typeof part === "number"));
+    groups.set(found.slice(0, found.findIndex((part) => typeof part === "number")));
     return replacer(...found);
   };
   define(RegExp.prototype, {
     exec(text) {
       const match = exec.call(this, text);
-      groups = match?.slice() ?? groups;
+      if (match) groups.set(match.slice());
       return match;
     },
     [Symbol.replace](text, replacer) { return replace.call(this, text, typeof replacer === "function" ? inTurn(replacer) : replacer); },
   });
-  for (let number = 0; number <= 9; number++) Object.defineProperty(RegExp, number ? `$${number}` : "lastMatch", { get: () => groups[number] ?? "" });
+  for (let number = 0; number <= 9; number++) Object.defineProperty(RegExp, number ? `$${number}` : "lastMatch", { get: () => groups.get()[number] ?? "" });
+  [RegExp, RegExp.prototype].forEach(acceptChange);
 }

@@ -1,12 +1,14 @@
 // Compiles a program of `document::script` to a function that takes the array of one call.
 
 import { bridge, fail } from "./host.js";
-import { defineScope } from "./globals.js";
 import { keepLastMatch } from "./legacy.js";
+import { beginCall, defineScope, guard, guardBuiltIns } from "./state.js";
 
 /** The kinds of entries in `document::pipeline::accumulator::scripted`. The remaining kind is a state. */
 const START = 0;
 const ROW = 2;
+/** What may follow a function. */
+const FILLER = /\/\/.*|\/\*[^]*?\*\/|[\s;]+/g;
 
 function tryCompile(body) {
   try {
@@ -20,12 +22,18 @@ function tryCompile(body) {
 /** The source is a function, or the body of one. A body returns its last statement, if that is an expression. */
 export function compile(source) {
   if (!source.trim()) fail(139, "the source is empty");
+  if (/RegExp\s*[.[]/.test(source)) keepLastMatch();
+  guardBuiltIns(source);
   const text = source.replace(/;[;\s]*(\/\/[^"'`\n]*\s*|\/\*[^"'`*]*\*\/\s*)*$/, "");
   // A body may begin with a function too, but that has a name, and further statements follow it.
   const isBody = () => tryCompile(source) && !tryCompile(`(${text.replace(/};\s*\/[/*].*\s*$/, "}")}\n)`);
-  if (/^(\s|\/\/.*\n|\/\*[^]*?\*\/)*(async\s+)?function\b/.test(source) && !isBody()) {
+  const prefix = /^(\s|\/\/.*\n|\/\*[^]*?\*\/)*(?=(async\s+)?function\b)/.exec(source)?.[0];
+  if (prefix !== undefined && !isBody()) {
     const compiled = new Function(`const $compiled = ${source}\nreturn $compiled`)();
-    return typeof compiled === "function" ? compiled : fail(139, "the source is not a function");
+    // Any other code runs once for each engine, and could leave state in a closure.
+    const own = typeof compiled === "function" ? String(compiled) : "";
+    if (own && source.startsWith(own, prefix.length) && !source.slice(prefix.length + own.length).replace(FILLER, "")) return compiled;
+    fail(139, "the source is not a single function. Move other code, such as the variables of a closure, into the function");
   }
   const whole = new Function(source);
   // The engine shows no syntax tree, so this tries each place where a statement can begin.
@@ -57,6 +65,7 @@ const roles = {
       // The script may change its objects afterwards.
       emitted.push(typeof key === "object" || typeof value === "object" ? stored(pair) : pair);
     }
+    guard("the built-in 'emit'", emit);
     return (values) => {
       globalThis.emit = emit;
       emitted = [];
@@ -79,19 +88,22 @@ const roles = {
     const states = [];
     for (let index = 1; index < items.length; index += 2) {
       const value = items[index + 1];
+      beginCall();
       if (items[index] === ROW) states.push(accumulate.call({}, stored(states.pop()), ...value));
       else states.push(items[index] === START ? init.apply({}, value) : value);
     }
-    const state = states.reduce((left, right) => merge.call({}, stored(left), stored(right)));
+    const state = states.reduce((left, right) => {
+      beginCall();
+      return merge.call({}, stored(left), stored(right));
+    });
+    beginCall();
     return items[0] && finalize ? finalize.call({}, stored(state)) : state;
   },
 };
 
-const readsLastMatch = (code) => /RegExp\s*[.[]/.test(code);
-
 export function prepare({ role, sources, scope }) {
   defineScope(scope);
   const functions = sources.map(compile);
-  if ([...sources, ...Object.values(scope ?? {}).filter((value) => typeof value === "function")].some(readsLastMatch)) keepLastMatch();
+  for (const compiled of functions) guard("its own function", compiled);
   return roles[role](...functions);
 }
