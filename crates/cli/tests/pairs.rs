@@ -89,6 +89,25 @@ async fn a_write_still_waits_when_its_collection_is_renamed_or_dropped() {
 }
 
 #[tokio::test]
+async fn a_majority_read_fails_if_a_collection_that_it_has_joined_is_dropped() {
+    let [first, second] = two_nodes();
+    first.ok(&["insert", "shop.items", "{_id: 0}"]);
+    first.ok(&["insert", "shop.orders", "{_id: 1}"]);
+    second.kill();
+    let insert = doc! { "insert": "items", "documents": [{ "_id": 1 }], "writeConcern": { "w": 1 } };
+    assert_eq!(error_of(&first, insert).await, "");
+    let stage = doc! { "$lookup": { "from": "items", "pipeline": [], "as": "items" } };
+    let join = doc! { "aggregate": "orders", "pipeline": [stage], "cursor": {}, "readConcern": { "level": "majority" } };
+    let mut read = std::pin::pin!(ask(&first, join));
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut read).await.is_err(), "one disk has the write");
+    assert_eq!(error_of(&first, doc! { "drop": "items", "writeConcern": { "w": 1 } }).await, "");
+    // A read that is repeated, or has begun late, finds no items.
+    if let Ok(reply) = read.await {
+        assert!(reply.to_string().contains(r#""items": []"#), "{reply}");
+    }
+}
+
+#[tokio::test]
 async fn a_stream_gets_an_event_when_both_disks_have_it() {
     let [first, second] = two_nodes();
     let client = Client::new(ConnectionString::parse(&first.uri()).expect("a connection string"));

@@ -28,12 +28,14 @@ impl Coordinator {
             .filter(|_| read_time.is_none())
             .map(|time| Box::new(cx.with_cutoff(Cutoff::At(time))));
         let cx = continued.as_deref().unwrap_or(cx);
+        // A drop during the batch may end the last pair.
+        let had_pairs = open.cursor.seen.is_some() && self.second_disk.is_needed();
         let mut more = self.continue_cursor(cx, &mut open.cursor.rest, &size, &mut batch).await;
         // The first batch of a snapshot has waited for all of it.
         if let Some(seen) = &mut open.cursor.seen
             && more.is_ok()
             && read_time.is_none()
-            && self.second_disk.is_needed()
+            && (had_pairs || self.second_disk.is_needed())
         {
             let (watch, follows) = match &open.cursor.rest {
                 Cursor::Changes(stream) => (Some(Arc::clone(&stream.watch)), true),
@@ -43,7 +45,7 @@ impl Coordinator {
             let copied = match watch {
                 _ if follows && batch.is_empty() => Ok(()),
                 Some(watch) => self.second_disk.after_events(cx, &watch.scope).boxed().await,
-                None => self.second_disk.after_batch(cx, seen).boxed().await,
+                None => self.second_disk.after_batch(cx, seen, follows).boxed().await,
             };
             more = copied.and(more);
         }

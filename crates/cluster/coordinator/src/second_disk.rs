@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::{Code, CollectionId, Error, Namespace, Result, ShardId};
-use catalog::{Catalog, CollectionRecord};
+use catalog::{Catalog, CollectionRecord, CollectionState};
 use cluster::OperationContext;
 use cluster::command::Scope;
 use cluster::context::RETRY_MS_MAX;
@@ -49,7 +49,7 @@ impl Seen {
     }
 }
 
-/// See the module's comment.
+/// Waits for the second copies of what an operation has written or seen.
 pub struct SecondDisk {
     pub(crate) dispatcher: Arc<Dispatcher>,
 }
@@ -104,10 +104,17 @@ impl SecondDisk {
         self.dispatcher.await_pairs(cx, PATIENCE, &select).await.map_err(of_read)
     }
 
-    /// Waits after a later batch of a majority read, which may have read further collections.
-    pub(crate) async fn after_batch(&self, cx: &OperationContext, seen: &mut Seen) -> Result<()> {
+    /// Waits after a later batch of a majority read, which may have read further collections. The deadline of a tailable cursor only
+    /// says how long it waits for documents.
+    pub(crate) async fn after_batch(
+        &self,
+        cx: &OperationContext,
+        seen: &mut Seen,
+        is_tailable: bool,
+    ) -> Result<()> {
         seen.collections.extend(cx.offload.collections());
-        self.await_seen(cx, seen, PATIENCE).await
+        self.await_seen(cx, seen, if is_tailable { PATIENCE } else { self.within_deadline(cx, PATIENCE) })
+            .await
     }
 
     async fn await_seen(&self, cx: &OperationContext, seen: &Seen, patience: Duration) -> Result<()> {
@@ -120,7 +127,16 @@ impl SecondDisk {
             }
             shards
         };
-        self.dispatcher.await_pairs(cx, patience, &select).await.map_err(of_read)
+        self.dispatcher.await_pairs(cx, patience, &select).await.map_err(of_read)?;
+        // Nothing waits for the shards of a dropped collection, so what the read has seen there may be on one disk.
+        let catalog = self.dispatcher.cluster().catalog.copy();
+        let is_active =
+            |id| catalog.collection(id).is_some_and(|record| record.state == CollectionState::Active);
+        if seen.collections.iter().copied().all(is_active) {
+            return Ok(());
+        }
+        let message = "A collection was dropped before its second copy had confirmed what this read has seen. Repeat the read";
+        Err(Error::new(MAJORITY_NOT_AVAILABLE, message))
     }
 
     fn within_deadline(&self, cx: &OperationContext, patience: Duration) -> Duration {
