@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use base::{Code, Error, Interrupt, Result};
 use catalog::Command;
-use catalog::watermarks::{Handover, SessionNumbers};
+use catalog::watermarks::{Handover, RECORDS_MAX};
 use cluster::context::offload;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use query::Failure;
@@ -34,7 +34,8 @@ async fn report(cluster: &Arc<Cluster>, replica: &ShardHandle, handover: Handove
     let (own, shard) = (Arc::clone(cluster), replica.shard());
     let scan = |offload| async move {
         let cx = OperationContext { offload, ..OperationContext::default() };
-        let mut scan = SessionScan::new(Handover::SESSIONS_MAX);
+        // With more sessions, the handover overflows before its last page.
+        let mut scan = SessionScan::new(RECORDS_MAX);
         while !own.replicas.step(shard, scan.step(view.as_ref()).map_err(Failure::from))? {
             own.threads.yield_and_check_deadline(&cx).await?;
         }
@@ -43,6 +44,9 @@ async fn report(cluster: &Arc<Cluster>, replica: &ShardHandle, handover: Handove
     let sessions = offload::run(|task| cluster.spawner.spawn_query(task), Interrupt::new(), scan).await;
     let sessions =
         sessions.ok_or_else(|| Error::new(Code::INTERNAL_ERROR, "the scan of sessions has failed"))??;
-    let sessions = SessionNumbers::from_iter(sessions);
-    cluster.catalog.change(Command::HandOverSessions { handover, sessions }).await.map(drop)
+    for start in (0..=sessions.len()).step_by(Handover::PAGE_SESSIONS) {
+        let sessions = sessions.iter().skip(start).take(Handover::PAGE_SESSIONS).copied().collect();
+        cluster.catalog.change(Command::HandOverSessions { handover: handover.clone(), sessions }).await?;
+    }
+    Ok(())
 }

@@ -450,8 +450,8 @@ pub enum Command {
         /// The shard.
         shard: ShardId,
     },
-    /// Reports the sessions of a shard whose collection has lost its name. Has no effect unless the handover is still owed. Since the
-    /// cluster's version 27.
+    /// Reports a page of the sessions of a shard whose collection has lost its name. Has no effect unless the handover is still owed.
+    /// Since the cluster's version 27.
     HandOverSessions {
         /// The handover.
         handover: Handover,

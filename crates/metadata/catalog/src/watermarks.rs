@@ -6,7 +6,8 @@
 //!
 //! Keys: `w`, then `h` and a shard id or `s` and a session, then the full name.
 //!
-//! Always holds: a watermark never becomes wrong, so it is removed only to make room.
+//! Always holds: a record is removed only when the retry records behind it would have expired. If the sessions of a shard do not fit, its
+//! handover stays as *overflowed*, and the name takes no retryable write until that expires.
 
 use base::limits::SESSION_IDLE_MS_MAX;
 use base::{CollectionId, Epoch, Namespace, SessionId, ShardId, Timestamp};
@@ -20,6 +21,8 @@ use crate::shared_map::SharedMap;
 pub(crate) const WATERMARK_TAG: u8 = b'w';
 const HANDOVER_KIND: u8 = b'h';
 const SESSION_KIND: u8 = b's';
+/// No watermark is added beyond so many records. Every node has them in memory.
+pub const RECORDS_MAX: usize = if cfg!(test) { 12 } else { 200_000 };
 
 /// The duty of a shard to report its sessions for a name that its collection has lost.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -34,11 +37,14 @@ pub struct Handover {
     pub epoch: Epoch,
     /// When the name was lost.
     pub time: Timestamp,
+    /// Whether the catalog had no room for the report. The shard then owes nothing more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_overflowed: bool,
 }
 
 impl Handover {
-    /// The most sessions that a shard reports: those that have written last.
-    pub const SESSIONS_MAX: usize = 20_000;
+    /// The sessions in a full page of a report. The first page with fewer is the last.
+    pub const PAGE_SESSIONS: usize = if cfg!(test) { 3 } else { 20_000 };
 
     pub(crate) fn key(&self) -> Bytes {
         key_of(HANDOVER_KIND, &self.shard.get().to_be_bytes(), &self.namespace)
@@ -72,11 +78,11 @@ struct FormerName {
 #[derive(Clone, Debug, Default)]
 pub struct Watermarks {
     names: SharedMap<Namespace, FormerName>,
-    /// The names for which each shard has a handover.
+    /// The names for which each shard has still to report.
     owed: SharedMap<ShardId, Vec<Namespace>>,
-    /// The time and the key of each record, and whether it is a watermark.
-    by_age: SharedMap<(Timestamp, Bytes), bool>,
-    count: usize,
+    /// The time and the key of each record.
+    by_age: SharedMap<(Timestamp, Bytes), ()>,
+    pub(crate) count: usize,
 }
 
 impl Watermarks {
@@ -94,13 +100,22 @@ impl Watermarks {
         })
     }
 
-    /// The collections that had a record of exactly this transaction when they lost their names.
-    pub fn collections_with(&self, session: SessionId, number: i64) -> impl Iterator<Item = CollectionId> {
+    /// The collections that may have had a record of exactly this transaction when they lost their names.
+    pub fn collections_with(
+        &self,
+        session: SessionId,
+        number: i64,
+        now: Timestamp,
+    ) -> impl Iterator<Item = CollectionId> {
         let marks = self.names.values().filter_map(move |name| name.sessions.get(&session));
-        marks.filter(move |mark| mark.number == number).map(|mark| mark.collection)
+        let handovers = self.names.values().flat_map(|name| name.handovers.values());
+        let unknown =
+            handovers.filter(move |handover| handover.has_overflowed && !is_expired(handover.time, now));
+        let known = marks.filter(move |mark| mark.number == number).map(|mark| mark.collection);
+        known.chain(unknown.map(|handover| handover.collection))
     }
 
-    /// The shards that have not reported their sessions for a name.
+    /// The shards whose sessions for a name are not all known.
     #[inline]
     pub fn handovers_for(&self, namespace: &Namespace) -> impl Iterator<Item = &Handover> {
         self.names.get(namespace).into_iter().flat_map(|name| name.handovers.values())
@@ -116,14 +131,9 @@ impl Watermarks {
         self.names.get(namespace)?.sessions.get(&session)
     }
 
-    /// The keys to remove at a time, oldest first: those that have expired, and the watermarks before the newest `count_max` records.
-    pub(crate) fn surplus(&self, now: Timestamp, count_max: usize) -> impl Iterator<Item = &Bytes> {
-        let excess = self.count.saturating_sub(count_max);
-        let oldest = self.by_age.iter().enumerate();
-        oldest
-            .take_while(move |(position, ((time, _), _))| *position < excess || is_expired(*time, now))
-            .filter(move |(_, ((time, _), is_watermark))| *is_watermark || is_expired(*time, now))
-            .map(|(_, ((_, key), _))| key)
+    /// The keys of the records that have expired by a time, oldest first.
+    pub(crate) fn expired(&self, now: Timestamp) -> impl Iterator<Item = &Bytes> {
+        self.by_age.keys().take_while(move |(time, _)| is_expired(*time, now)).map(|(_, key)| key)
     }
 
     /// Stores the value of a key, or removes the key.
@@ -139,7 +149,7 @@ impl Watermarks {
                 let times =
                     (name.handovers.remove(&shard).map(|old| old.time), new.as_ref().map(|new| new.time));
                 if let Some(new) = new {
-                    owed.push(namespace.clone());
+                    owed.extend((!new.has_overflowed).then(|| namespace.clone()));
                     name.handovers.insert(shard, new);
                 }
                 if !owed.is_empty() {
@@ -162,7 +172,7 @@ impl Watermarks {
             self.count -= 1;
         }
         if let Some(time) = after {
-            self.by_age.insert((time, key), matches!(owner, KeyOwner::Session(_)));
+            self.by_age.insert((time, key), ());
             self.count += 1;
         }
         if name.handovers.keys().next().is_some() || name.sessions.keys().next().is_some() {
@@ -177,7 +187,6 @@ pub fn is_expired(time: Timestamp, now: Timestamp) -> bool {
     u64::try_from(now.millis() - time.millis()).is_ok_and(|age_ms| age_ms > SESSION_IDLE_MS_MAX)
 }
 
-#[derive(Clone, Copy)]
 enum KeyOwner {
     Shard(ShardId),
     Session(SessionId),

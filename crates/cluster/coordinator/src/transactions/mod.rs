@@ -350,14 +350,16 @@ impl Transactions {
         }
     }
 
-    /// Whether a collection had an outcome of the transaction when it was dropped. The client must then not run the transaction again.
+    /// Whether a collection may have had an outcome of the transaction when it was dropped. The client must then not run the transaction again.
     fn has_dropped_record(&self, id: TransactionId) -> bool {
         let catalog = self.cluster.catalog.copy();
-        catalog.watermarks().collections_with(id.session, id.number).any(|collection| {
-            catalog
-                .collection(collection)
-                .is_none_or(|record| record.state != catalog::CollectionState::Active)
-        })
+        catalog.watermarks().collections_with(id.session, id.number, self.cluster.clock.now()).any(
+            |collection| {
+                catalog
+                    .collection(collection)
+                    .is_none_or(|record| record.state != catalog::CollectionState::Active)
+            },
+        )
     }
 
     /// See `router::TransactionBackend::abort_transaction`.

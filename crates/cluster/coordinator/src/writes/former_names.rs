@@ -25,7 +25,7 @@ pub(super) fn is_clear(
     let Some(write) = cx.session.zip(cx.txn_number).filter(|_| cx.at.writes().is_none()) else { return true };
     let catalog = cluster.catalog.copy();
     !catalog.watermarks().covers(namespace, holder, write)
-        && awaited(cluster, &catalog, namespace, holder).is_none()
+        && missing(cluster, &catalog, namespace, holder).is_none()
 }
 
 /// Waits until a write may go to `holder`. Fails with `QueryPlanKilled` (175) if it must not, and as stale if that is not known yet.
@@ -38,13 +38,21 @@ pub(super) async fn check(
     if is_clear(cluster, cx, namespace, holder) {
         return Ok(());
     }
-    let is_known = |catalog: &Catalog| awaited(cluster, catalog, namespace, holder).is_none().then_some(());
+    let is_known = |catalog: &Catalog| {
+        missing(cluster, catalog, namespace, holder)
+            .is_none_or(|handover| handover.has_overflowed)
+            .then_some(())
+    };
     if is_known(&cluster.catalog.copy()).is_none() {
         let waited =
             async { tokio::time::timeout(HANDOVER_WAIT, cluster.catalog.wait_for(cx, is_known)).await };
         waited.boxed().await.unwrap_or(Ok(()))?;
     }
-    if let Some(Handover { shard, .. }) = awaited(cluster, &cluster.catalog.copy(), namespace, holder) {
+    if let Some(handover) = missing(cluster, &cluster.catalog.copy(), namespace, holder) {
+        if handover.has_overflowed {
+            return Err(overflowed(namespace));
+        }
+        let shard = handover.shard;
         let message = format!(
             "shard {shard} of the dropped or renamed collection with this name has not told which writes it has executed. Run `psdb status` \
              to see which nodes are down, and start or remove them. Writes with retryWrites=false do not wait"
@@ -54,9 +62,9 @@ pub(super) async fn check(
     if is_clear(cluster, cx, namespace, holder) { Ok(()) } else { Err(dropped_meanwhile(namespace)) }
 }
 
-/// A handover that may still raise the watermarks of a name. That of a shard without replicas never comes.
+/// A handover whose sessions the watermarks of a name lack. That of a shard without replicas never comes.
 #[inline]
-fn awaited<'c>(
+fn missing<'c>(
     cluster: &Cluster,
     catalog: &'c Catalog,
     namespace: &Namespace,
@@ -64,9 +72,21 @@ fn awaited<'c>(
 ) -> Option<&'c Handover> {
     catalog.watermarks().handovers_for(namespace).find(|handover| {
         Some(handover.collection) != holder
-            && catalog.placement(handover.shard).is_some_and(|(_, shard)| shard.members().next().is_some())
+            && (handover.has_overflowed
+                || catalog
+                    .placement(handover.shard)
+                    .is_some_and(|(_, shard)| shard.members().next().is_some()))
             && !is_expired(handover.time, cluster.clock.now())
     })
+}
+
+fn overflowed(namespace: &Namespace) -> Error {
+    let message = format!(
+        "collection {namespace} was dropped or renamed, and too many sessions had written to remember them all. For 30 minutes after that, \
+         a retryable write to this name is refused, because it may be the retry of an executed write. Write with retryWrites=false, or \
+         to another name"
+    );
+    Error::new(Code::QUERY_PLAN_KILLED, message)
 }
 
 /// The error of a write whose attempts would go to different collections.

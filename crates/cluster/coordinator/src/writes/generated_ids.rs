@@ -5,10 +5,10 @@
 //! On average, that takes as many ids as the collection has shards.
 //!
 //! Always holds: all attempts go to the owner of one hash. After a reshard, the new owner of that hash has inherited the retry record.
-//! The exception is a reshard between two attempts that takes the owner of that hash across `HOME_HASHES_MIN`.
+//! If that owner has too few hashes to draw an id for it, the attempt is refused.
 
-use base::{Result, ShardId};
-use catalog::{CollectionRecord, ShardMap};
+use base::{Code, Error, Result, ShardId};
+use catalog::CollectionRecord;
 use cluster::command::{WriteCommand, WriteStatement};
 use cluster::resolve::shard_key;
 use cluster::{Cluster, OperationContext};
@@ -19,8 +19,6 @@ use document::{DocBuf, DocRef};
 const ID_BYTES: std::ops::Range<usize> = 9..21;
 /// An id for a shard with fewer hashes would take over 65,000 draws.
 const HOME_HASHES_MIN: u64 = u64::MAX >> 16;
-/// The most hashes that a statement tries, to find a shard that has enough.
-const HOME_CANDIDATES_MAX: usize = 16;
 /// The work between two checks of the deadline, in bytes of documents whose shard key is hashed. A draw adds `DRAW_BYTES` to that.
 const SLICE_BYTES: usize = 8 << 20;
 const DRAW_BYTES: usize = 512;
@@ -31,7 +29,7 @@ pub(super) struct GeneratedIds(Vec<[u8; 12]>);
 
 impl GeneratedIds {
     /// Gives the inserts of an attempt ids that belong to their shards. Keeps the ids up to the first that does not fit, and draws the
-    /// later ids again, so that all ascend.
+    /// later ids again, so that all ascend. Fails with `QueryPlanKilled` (175) if a shard is too narrow.
     pub(super) async fn fit(
         &mut self,
         cluster: &Cluster,
@@ -47,7 +45,8 @@ impl GeneratedIds {
         let mut work = 0;
         for at in command.generated_ids.clone() {
             let statement = command.statement_id(at).to_le_bytes();
-            let home = home_of(map, &[&session.0[..], &number.to_le_bytes(), &statement].concat());
+            let identity = [&session.0[..], &number.to_le_bytes(), &statement].concat();
+            let home = map.owner(document::key::hash(&identity));
             let Some(WriteStatement::Insert(document)) = command.statements.get_mut(at) else { continue };
             let mut bytes = document.bytes().to_vec();
             let work_of_draw = DRAW_BYTES + bytes.len();
@@ -59,9 +58,13 @@ impl GeneratedIds {
             let mut id = self.0.get(ids.len()).copied().unwrap_or(given);
             // Other fields may decide the shard. The route reports an invalid shard key.
             let is_free = hash_with(id.map(|byte| !byte)) == hash_with(id);
-            let mut fits = |id| hash_with(id).is_none_or(|hash| is_free || map.owner(hash).shard == home);
+            let mut fits =
+                |id| hash_with(id).is_none_or(|hash| is_free || map.owner(hash).shard == home.shard);
             are_kept &= fits(id);
             let mut is_chosen = are_kept;
+            if !is_free && home.hashes.last - home.hashes.first < HOME_HASHES_MIN {
+                return Err(too_narrow(record, home.shard));
+            }
             while !is_chosen {
                 work += work_of_draw;
                 if work > SLICE_BYTES {
@@ -79,11 +82,12 @@ impl GeneratedIds {
     }
 }
 
-/// The shard of the statement with this identity.
-fn home_of(map: &ShardMap, identity: &[u8]) -> ShardId {
-    let first = document::key::hash(identity);
-    let hashes = std::iter::successors(Some(first), |hash| Some(document::key::hash(&hash.to_le_bytes())));
-    let mut owners = hashes.take(HOME_CANDIDATES_MAX).map(|hash| map.owner(hash));
-    let wide = owners.find(|owner| owner.hashes.last - owner.hashes.first >= HOME_HASHES_MIN);
-    wide.unwrap_or_else(|| map.owner(first)).shard
+/// Another shard would lack the retry record of an earlier attempt.
+fn too_narrow(record: &CollectionRecord, shard: ShardId) -> Error {
+    let message = format!(
+        "shard {shard} of {} has too few hashes to generate an _id for this retryable insert. This attempt has inserted nothing, but an \
+         earlier attempt may have. Give each document an _id, or even out the shards with reshardCollection",
+        record.namespace
+    );
+    Error::new(Code::QUERY_PLAN_KILLED, message)
 }

@@ -324,21 +324,24 @@ async fn a_retried_insert_is_recognised_although_it_has_another_generated_id() {
 }
 
 #[tokio::test]
-async fn no_id_is_generated_for_a_shard_that_has_almost_no_hashes() {
+async fn a_retry_is_refused_when_its_shard_gets_too_narrow_for_a_generated_id() {
     let node = Node::new().await;
     node.shard_by(doc! { "_id": 1 }, 2).await;
+    let insert = async |number| {
+        let statements = vec![insertion(&doc! { "_id": node.router.new_object_id() })];
+        let command = WriteCommand { generated_ids: vec![0], ..WriteCommand::new(things(), statements) };
+        node.router.write(&retryable(number), command).await.map(|reply| reply.n).map_err(|error| error.code)
+    };
+    assert_eq!(insert(1).await, Ok(1));
     // The hash by which the first statement of `retryable(1)` chooses its shard.
     let identity = [&[9; 16][..], &1_i64.to_le_bytes(), &0_i32.to_le_bytes()].concat();
     let selector = ShardSelector::Hash(document::key::hash(&identity));
-    for _ in 0..12 {
+    for _ in 0..6 {
         node.router.split_shard(&node.cx, &things(), &selector, 8).await.expect("splits");
     }
-    for _ in 0..5 {
-        let statements = vec![insertion(&doc! { "_id": node.router.new_object_id() })];
-        let command = WriteCommand { generated_ids: vec![0], ..WriteCommand::new(things(), statements) };
-        assert_eq!(node.router.write(&retryable(1), command).await.expect("inserts").n, 1);
-    }
-    assert_eq!(node.aggregate(Vec::new()).await.len(), 1);
+    assert_eq!(insert(1).await, Err(Code::QUERY_PLAN_KILLED));
+    assert_eq!(insert(2).await, Ok(1));
+    assert_eq!(node.aggregate(Vec::new()).await.len(), 2);
 }
 
 #[tokio::test]

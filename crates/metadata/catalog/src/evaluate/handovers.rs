@@ -10,13 +10,11 @@ use base::{CollectionId, Timestamp};
 use storage::KvBatch;
 
 use crate::record::encode;
-use crate::watermarks::{Handover, SessionNumbers, Watermark};
+use crate::watermarks::{Handover, RECORDS_MAX, SessionNumbers, Watermark};
 use crate::{Catalog, CollectionRecord, CollectionState, Reply};
 
-/// The most handovers and watermarks of the cluster. Every node has them in memory.
-const RECORDS_MAX: usize = if cfg!(test) { 8 } else { 200_000 };
 /// The most that one command removes. It adds fewer.
-const REMOVED_MAX: usize = 2 * Handover::SESSIONS_MAX;
+const REMOVED_MAX: usize = if cfg!(test) { RECORDS_MAX } else { 2 * Handover::PAGE_SESSIONS };
 
 /// The handovers of the collections that have lost their names. `before` has the former records of all that have changed.
 pub(super) fn begin(
@@ -35,17 +33,25 @@ pub(super) fn begin(
     if lost.is_empty() || !catalog.has(Feature::RetriesAcrossRenames) {
         return batch;
     }
-    make_room(catalog, &mut batch, time, 0);
+    remove_expired(catalog, &mut batch, time);
     for old in lost {
         for placement in &old.shard_map.shards {
             let (namespace, epoch) = (old.namespace.clone(), old.served_since(placement));
-            let handover = Handover { namespace, collection: old.id, shard: placement.shard, epoch, time };
+            let handover = Handover {
+                namespace,
+                collection: old.id,
+                shard: placement.shard,
+                epoch,
+                time,
+                has_overflowed: false,
+            };
             batch.put(handover.key(), encode(&handover));
         }
     }
     batch
 }
 
+/// Stores one page of a report.
 pub(super) fn complete(
     catalog: &Catalog,
     batch: &mut KvBatch,
@@ -57,12 +63,21 @@ pub(super) fn complete(
     if !catalog.watermarks().handovers_of(*shard).any(|owed| owed == handover) {
         return Reply::Done;
     }
+    let watermarks = catalog.watermarks();
     let is_higher = |(session, number): &(_, i64)| {
-        catalog.watermarks().get(namespace, *session).is_none_or(|known| known.number < *number)
+        watermarks.get(namespace, *session).is_none_or(|known| known.number < *number)
     };
-    let raised = Vec::from_iter(sessions.iter().take(Handover::SESSIONS_MAX).filter(is_higher));
-    make_room(catalog, batch, time, raised.len());
-    batch.delete(handover.key());
+    let raised = Vec::from_iter(sessions.iter().filter(is_higher));
+    let added = raised.iter().filter(|(session, _)| watermarks.get(namespace, *session).is_none()).count();
+    let room = RECORDS_MAX.saturating_sub(watermarks.count - remove_expired(catalog, batch, time));
+    // A large report leaves room for the small reports of other names.
+    if added > room / 2 {
+        batch.put(handover.key(), encode(&Handover { has_overflowed: true, ..handover.clone() }));
+        return Reply::Done;
+    }
+    if sessions.iter().count() < Handover::PAGE_SESSIONS {
+        batch.delete(handover.key());
+    }
     for (session, number) in raised {
         batch.put(
             Watermark::key(namespace, session),
@@ -72,10 +87,13 @@ pub(super) fn complete(
     Reply::Done
 }
 
-fn make_room(catalog: &Catalog, batch: &mut KvBatch, time: Timestamp, added: usize) {
-    for key in catalog.watermarks().surplus(time, RECORDS_MAX.saturating_sub(added)).take(REMOVED_MAX) {
+/// Returns how many records it has removed.
+fn remove_expired(catalog: &Catalog, batch: &mut KvBatch, time: Timestamp) -> usize {
+    let before = batch.ops.len();
+    for key in catalog.watermarks().expired(time).take(REMOVED_MAX) {
         batch.delete(key.clone());
     }
+    batch.ops.len() - before
 }
 
 #[cfg(test)]
@@ -160,18 +178,33 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_watermarks_make_room_and_a_handover_only_expires() {
+    fn a_report_ends_with_its_first_page_that_is_not_full() {
         let mut catalog = cluster(SUPPORTED);
-        let unanswered = vacate(&mut catalog, 1).expect("owed");
-        for session in 0..20 {
+        let handover = vacate(&mut catalog, 1).expect("owed");
+        report(&mut catalog, 2, &handover, &[(1, 1), (2, 1), (3, 1)]);
+        assert!(catalog.watermarks().handovers_of(handover.shard).eq([&handover]));
+        report(&mut catalog, 3, &handover, &[(4, 1)]);
+        assert_eq!(catalog.watermarks().handovers_for(&inbox()).count(), 0);
+        assert!((1..=4).all(|session| covers(&catalog, None, session, 1)));
+    }
+
+    #[test]
+    fn a_full_catalog_forgets_no_session_before_it_expires() {
+        let mut catalog = cluster(SUPPORTED);
+        let mut reported = Vec::new();
+        for session in 0..11 {
             let handover = vacate(&mut catalog, 2).expect("owed");
-            report(&mut catalog, 2 + i64::from(session), &handover, &[(session, 1)]);
+            report(&mut catalog, 2, &handover, &[(session, 1)]);
+            assert_eq!(catalog.watermarks().handovers_of(handover.shard).count(), 0);
+            reported.push(handover);
         }
-        let kept = Vec::from_iter((0..20).filter(|session| covers(&catalog, None, *session, 1)));
-        assert_eq!(kept, Vec::from_iter(12..20));
-        assert_eq!(catalog.watermarks().handovers_of(unanswered.shard).count(), 1);
+        assert!((0..10).all(|session| covers(&catalog, None, session, 1)));
+        let overflowed = Handover { has_overflowed: true, ..reported.pop().expect("reported") };
+        assert!(catalog.watermarks().handovers_for(&inbox()).eq([&overflowed]));
+        let of_last = catalog.watermarks().collections_with(SessionId([10; 16]), 1, overflowed.time);
+        assert!(of_last.eq([overflowed.collection]));
         let last = vacate(&mut catalog, 100 + i64::try_from(SESSION_IDLE_MS_MAX).expect("small"));
-        assert!(!covers(&catalog, None, 19, 1));
+        assert!(!covers(&catalog, None, 0, 1));
         assert!(catalog.watermarks().handovers_for(&inbox()).eq(&last));
     }
 

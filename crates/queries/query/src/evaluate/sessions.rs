@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{SessionId, Timestamp};
+use base::SessionId;
 use storage::{Direction, KeyRange, Result, View};
 
 use super::retry_record::RetryPage;
@@ -14,22 +14,22 @@ use crate::state::ShardState;
 /// The pages that one step reads.
 const PAGES_PER_STEP: usize = 1_000;
 
-/// A scan for the clients' sessions that have written last.
+/// A scan for the sessions of clients.
 pub struct SessionScan {
     /// `None` at the end.
     unread: Option<KeyRange>,
-    /// The latest transaction number of each session, and the time of its last write.
-    found: BTreeMap<SessionId, (i64, Timestamp)>,
+    /// The latest transaction number of each session.
+    found: BTreeMap<SessionId, i64>,
     sessions_max: usize,
 }
 
 impl SessionScan {
-    /// A scan that returns at most so many sessions.
+    /// A scan that ends early once it has more than so many sessions.
     pub fn new(sessions_max: usize) -> SessionScan {
         SessionScan { unread: Some(encoding::retry_range()), found: BTreeMap::new(), sessions_max }
     }
 
-    /// Reads further records. Returns whether it has read all.
+    /// Reads further records. Returns whether the scan has ended.
     pub fn step(&mut self, view: &dyn View) -> Result<bool> {
         let Some(range) = self.unread.take() else { return Ok(true) };
         for (position, pair) in view.scan(range.clone(), Direction::Forward).enumerate() {
@@ -44,34 +44,24 @@ impl SessionScan {
                 self.unread = Some(KeyRange { start: encoding::retry_key(next, 0).into(), ..range });
                 break;
             }
-            self.note(session, page.txn, page.time);
+            self.note(session, page.txn);
         }
-        if self.found.len() > 2 * self.sessions_max {
-            self.keep_newest();
-        }
-        Ok(self.unread.is_none())
+        Ok(self.unread.is_none() || self.found.len() > self.sessions_max)
     }
 
     /// The sessions with their latest transaction numbers. `state` belongs to the view.
     pub fn finish(mut self, view: &dyn View, state: &ShardState) -> Result<Vec<(SessionId, i64)>> {
         for prepared in state.prepared.iter() {
             if let Some(retried) = prepared.waiting(&|key| view.get(key))?.retried {
-                self.note(retried.session, retried.number, prepared.time);
+                self.note(retried.session, retried.number);
             }
         }
-        self.keep_newest();
-        Ok(self.found.into_iter().map(|(session, (number, _))| (session, number)).collect())
+        Ok(self.found.into_iter().collect())
     }
 
-    fn note(&mut self, session: SessionId, number: i64, time: Timestamp) {
-        let known = self.found.entry(session).or_insert((number, time));
-        *known = (number, time).max(*known);
-    }
-
-    fn keep_newest(&mut self) {
-        let mut all = Vec::from_iter(std::mem::take(&mut self.found));
-        all.sort_by_key(|(_, (_, time))| std::cmp::Reverse(*time));
-        self.found = all.into_iter().take(self.sessions_max).collect();
+    fn note(&mut self, session: SessionId, number: i64) {
+        let known = self.found.entry(session).or_insert(number);
+        *known = number.max(*known);
     }
 }
 

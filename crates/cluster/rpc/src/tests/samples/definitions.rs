@@ -94,6 +94,7 @@ pub(super) fn of_version_27() -> [catalog::Command; 3] {
                 shard: base::ShardId(3),
                 epoch: base::Epoch(2),
                 time: super::read_time().time,
+                has_overflowed: false,
             },
             sessions: [(base::SessionId([5; 16]), i64::MAX)].into_iter().collect(),
         },
