@@ -79,7 +79,8 @@ fn no_part_of_a_text_is_a_formula_at_any_delimiter() {
     let pieces = ["x", "=x", "-x", "+x", "@x", "'", "\"", " ", ";", ",", "\t", "\n", "\r\n"];
     for _ in 0..300 {
         let text: String = (0..rng.usize(1..7)).map(|_| pieces[rng.usize(..pieces.len())]).collect();
-        let documents = [doc! { "_id": 1, "v": &text, "list": [&text, -2], "last": "x" }];
+        // The second row shows that quotes enclose cells, which a lone cell with tabs and line ends leaves in doubt.
+        let documents = [doc! { "_id": 1, "v": &text, "list": [&text, -2] }, doc! { "_id": 2, "v": "a;b" }];
         for (name, others) in [("a.csv", [';', '\t', '\r', '\n']), ("a.tsv", [';', ',', '\r', '\n'])] {
             let file = String::from_utf8(write(name, false, &documents)).expect("UTF-8");
             let mut cells = file.split(others).map(|cell| cell.trim_start_matches([' ', '"']));
