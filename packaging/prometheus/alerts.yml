@@ -16,7 +16,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The node serves no clients. Its /readyz has the reason.
+          summary: The node is not ready for clients. Its /readyz has the reason.
       - alert: PsdbShardsUnavailable
         expr: max by (job) (psdb_cluster_shards_unavailable) > 0
         for: 2m
