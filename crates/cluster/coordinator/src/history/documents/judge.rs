@@ -212,12 +212,17 @@ impl<'w> Judgement<'w> {
             own.lost().for_each(|scalar| _ = lost_at.entry(scalar).or_default().insert(path));
             let is_removal = Balance::is_removal(part.act);
             let has_moved = if part.write.is_chosen() { part.is_tied } else { part.write.moves_value() };
-            let gives_way = part.write.source.role == Role::Overruled
-                && !is_removal
-                && path.is_some_and(|path| overlaps(&chosen, path));
-            if !has_moved && !gives_way && (is_removal || own.lost().any(|scalar| !scalar.is_common)) {
+            // What gives way to the chosen writes gets its old value back.
+            let is_in_the_way = |act: &Act| act.path().is_some_and(|path| overlaps(&chosen, path));
+            let is_back = match part.write.source.role {
+                Role::Chosen => has_moved,
+                Role::Overruled if has_moved => part.write.acts.iter().any(is_in_the_way),
+                Role::Overruled => !is_removal && is_in_the_way(part.act),
+                _ => false,
+            };
+            if !is_back && (is_removal || own.lost().any(|scalar| !scalar.is_common)) {
                 sources.insert(path);
-                is_unset |= is_removal;
+                is_unset |= is_removal && !has_moved;
             }
         }
         let stranded = &self.rulings.stranded;
