@@ -2,10 +2,12 @@
 
 import contextlib
 import itertools
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.history.support import history, undo
+from tests.harness import until
+from tests.history.support import history, psdb, undo
 
 NUMBERS = itertools.count()
 
@@ -101,24 +103,99 @@ def test_a_copy_stays_after_a_drop_or_a_step_without_history_by_anybody(db, othe
     assert_withheld(db, choice)
 
 
-@pytest.mark.parametrize("copy", ["out", "same ids"])
-def test_a_copy_stays_after_anybody_has_deleted_its_id(db, other, copy):
-    choice = chosen(db, COPIES[copy])
-    other.a.delete_one({})
+def cents(db):
+    return db.a.find_one(1)["price"] * 100
+
+
+COMPUTATIONS = {
+    **COPIES,
+    "added": lambda db: db.c.update_one({}, {"$set": {"new": cents(db)}}),
+    "replaced": lambda db: db.c.update_one({}, {"$set": {"cents": cents(db)}}),
+    "loop": lambda db: [db.c.update_many({"cents": old}, {"$set": {"cents": new}}) for old, new in [(99, 5), (5, 6), (6, cents(db))]],
+    "replaced by _id": lambda db: db.c.update_many({"_id": 7}, {"$set": {"cents": cents(db)}}),
+}
+
+
+@pytest.mark.parametrize("computation", COMPUTATIONS)
+@pytest.mark.parametrize("loss", ["delete", "unset", "own overwrite"])
+def test_what_was_computed_stays_if_its_source_is_gone(db, other, computation, loss):
+    db.c.insert_one({"_id": 7, "cents": 99})
+    choice = chosen(db, COMPUTATIONS[computation])
+    if loss == "own overwrite":
+        db.a.update_one({"_id": 1}, {"$set": {"price": 8}})
+    else:
+        OWN_REMOVALS[loss](other)
     assert_withheld(db, choice)
 
 
-def test_a_copy_stays_after_anybody_has_unset_a_field_under_its_id(db, other):
-    choice = chosen(db, COPIES["same ids"])
-    other.a.update_one({}, {"$unset": {"price": 1}})
-    assert_withheld(db, choice)
+@pytest.mark.parametrize("target", ["new", "cents"])
+@pytest.mark.parametrize("changes", [[{"$set": {"price": 8}}], [{"$rename": {"price": "old"}}, {"$unset": {"old": 1}}]])
+def test_a_computed_field_stays_if_anybody_destroys_a_value_of_its_document(db, other, target, changes):
+    db.a.update_many({}, {"$set": {"cents": 99}})
+    choice = chosen(db, lambda db: db.a.update_many({}, [{"$set": {target: {"$multiply": ["$price", 100]}}}]))
+    for change in changes:
+        other.a.update_one({"_id": 1}, change)
+    assert (undo(db.client, 1, **choice)["outcome"], db.a.distinct(target, {target: {"$gt": 99}})) == ("part", [350])
 
 
-def test_a_copy_in_another_database_stays_after_anybody_has_deleted_its_id(client, db, other):
+@pytest.mark.parametrize("loss", [lambda db: db.a.delete_one({}), lambda db: db.a.drop(), lambda db: db.a.update_one({}, {"$set": {"tags": ["anonymous"]}})])
+def test_a_copy_in_another_database_stays_after_another_program_has_destroyed_its_original(client, db, other, loss):
     archive = client[f"{db.name}archive"]
-    choice = chosen(archive, lambda archive: archive.a.insert_many(db.a.find()))
-    other.a.delete_one({})
+    choice = chosen(archive, lambda archive: archive.a.insert_many(db.a.find({}, {"_id": 0})))
+    loss(other)
     assert_withheld(archive, choice)
+
+
+def test_the_operand_of_an_update_of_many_stays_if_anybody_has_deleted_it(db, other):
+    db.b.insert_many({"_id": n, "tag": "old"} for n in range(9))
+    choice = chosen(db, lambda db: db.b.update_many({}, {"$set": {"tag": "t2"}}))
+    other.a.delete_one({"_id": 2})
+    assert_withheld(db, choice)
+
+
+@pytest.mark.parametrize("mistake", ["update", "delete", "import"])
+def test_an_ordinary_mistake_is_undone_while_the_application_writes_and_deletes(cluster, db, other, tmp_path, mistake):
+    db.b.insert_many({"_id": n, "total": 10 + n, "state": "open"} for n in range(9))
+    (file := tmp_path / "b.csv").write_text("_id,total,state\n" + "".join(f"{n},{n},open\n" for n in range(20, 29)))
+    mistakes = {
+        "update": lambda db: db.b.update_many({}, {"$set": {"total": 5, "note": "wrong"}}),
+        "delete": lambda db: db.b.delete_many({"_id": {"$gt": 3}}),
+        "import": lambda db: psdb(cluster[0], "import", db.b.full_name, "--file", file).check_returncode(),
+    }
+    choice = chosen(db, mistakes[mistake])
+    other.b.update_one({"_id": 2}, {"$set": {"state": "paid"}})
+    other.a.update_many({}, {"$unset": {"tags": 1}})
+    other.a.delete_many({})
+    assert undo(db.client, 1, **choice)["outcome"] == "all"
+    assert contents(db)["b"] == [{"_id": n, "total": 10 + n, "state": "paid" if n == 2 else "open"} for n in range(9)]
+
+
+def test_a_delete_that_has_found_nothing_is_a_later_write(db, other):
+    choice = chosen(db, lambda db: db.a.delete_many({}))
+    with db.a.watch() as stream:
+        assert (other.a.delete_one({"_id": 1}).deleted_count, other.a.find_one_and_delete({"_id": 2})) == (0, None)
+        db.a.insert_one({"_id": 9})
+        assert next(stream)["documentKey"] == {"_id": 9}
+    for _ in range(2):
+        assert ([each["id"] for each in undo(db.client, 1, **choice)["conflicts"]], sorted(db.a.distinct("_id"))) == ([1, 2], [0, 3, 9])
+    assert (undo(db.client, 1, force=True, **choice)["outcome"], db.a.count_documents({})) == ("all", 5)
+
+
+def test_writes_that_change_nothing_stay_if_they_arrive_during_the_undo(db, other):
+    db.b.insert_one({"_id": 0, "price": 2})
+    db.c.insert_many({"_id": n, "price": 2} for n in range(4))
+    choice = chosen(db, lambda db: [*(db[name].update_many({}, {"$set": {"price": 9}}) for name in "abc"), db.c.delete_one({"_id": 3})])
+    with other.client.start_session() as blocker, ThreadPoolExecutor() as pool:
+        # The undo has written to the first collection, and waits for the second.
+        blocker.start_transaction()
+        other.b.update_one({}, {"$set": {"held": True}}, session=blocker)
+        running = pool.submit(undo, db.client, 1, atomic=False, **choice)
+        until(lambda: db.a.find_one({"price": 2.5}), "the first write")
+        other.c.update_one({"_id": 1}, {"$set": {"price": 9}})
+        other.c.delete_one({"_id": 3})
+        blocker.abort_transaction()
+    for reply in (running.result(), undo(db.client, 1, **choice)):
+        assert ({each["id"] for each in reply["conflicts"]}, [each["price"] for each in contents(db)["c"]]) == ({1, 3}, [2, 9, 2])
 
 
 def test_a_copy_stays_if_its_original_was_deleted_first_and_in_another_database(client, db):
@@ -176,6 +253,7 @@ def test_removals_that_cannot_be_the_other_half_withhold_nothing(db, other):
     other.scratch.drop()
     other.a.insert_one({"_id": "session"})
     other.a.delete_one({"_id": "session"})
+    other.a.update_one({"_id": 2}, {"$inc": {"price": 1}})
     assert (undo(db.client, 1, **choice)["outcome"], db.a.distinct("wrong"), db.b.count_documents({})) == ("all", [], 0)
 
 

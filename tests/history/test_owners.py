@@ -1,9 +1,11 @@
 """The next owner of a database's name gets nothing of its past, and the former owner and the administrator keep it."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from pymongo.errors import OperationFailure
 
-from tests.harness import Node
+from tests.harness import Node, until
 from tests.history.support import PROGRAM, history, last, undo
 
 OWNER = [{"role": "dbOwner", "db": "slot"}]
@@ -13,6 +15,25 @@ def code_of(action, *arguments, **options):
     with pytest.raises(OperationFailure) as raised:
         action(*arguments, **options)
     return raised.value.code
+
+
+def unfinished(client):
+    return client.admin.command("psdbHistory", unfinished=True)["unfinished"]
+
+
+def interrupt_undo(root):
+    """Leaves the record of an undo, which has waited for a transaction until it was killed."""
+    root.slot.people.insert_one({"_id": 2})
+    root.slot.people.delete_one({"_id": 2})
+    statement = last(root.slot.people, 2)
+    with root.start_session() as blocker, ThreadPoolExecutor() as pool:
+        blocker.start_transaction()
+        root.slot.people.insert_one({"_id": 2}, session=blocker)
+        running = pool.submit(undo, root, statement, atomic=False)
+        until(lambda: unfinished(root), "the record of the undo")
+        (operation,) = (each for each in root.admin.command("currentOp")["inprog"] if "psdbUndo" in each.get("command", {}))
+        root.admin.command("killOp", op=operation["opid"])
+        assert running.exception()
 
 
 @pytest.mark.parametrize("drops_database", [True, False])
@@ -31,6 +52,7 @@ def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, d
     root.slot.people.insert_one({"_id": 1, "passport": "secret"})
     root.slot.people.find_one({"passport": "secret"})
     insert = last(root.slot.people, 1)
+    interrupt_undo(root)
     with root.start_session(snapshot=True) as snapshot:
         then = root.slot.command("find", "people", session=snapshot)["cursor"]["atClusterTime"]
         if drops_database:
@@ -46,7 +68,7 @@ def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, d
             with node.connect(username=name, password=name) as owner:
                 listing = history(owner.slot)
                 assert [listing[part] for part in ("statements", "folded", "dropped", "definitions", "gaps")] == [[]] * 5, name
-                assert history(owner.slot.people, id=1)["versions"] == []
+                assert history(owner.slot.people, id=1)["versions"] == unfinished(owner) == []
                 assert "secret" not in str(list(owner.slot.system.profile.find()))
                 assert [code_of(undo, owner, statement, dryRun=True) for statement in (insert, drop)] == [47, 47]
                 assert code_of(owner.admin.command, "psdbHistory", "slot.people", forget=True) == 13
@@ -55,7 +77,7 @@ def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, d
         with node.connect(username="former", password="former") as former, former.slot.watch(start_at_operation_time=start) as stream:
             assert next(stream)["fullDocument"]["passport"] == "secret"
             assert "secret" in str(list(former.slot.system.profile.find()))
-            assert undo(former, drop, dryRun=True)["outcome"] == "all"
+            assert undo(former, drop, dryRun=True)["outcome"] == "all" and unfinished(former)
         admin("createUser", "operator", pwd="operator", roles=["root"])
         with node.connect(username="operator", password="operator") as operator:
             assert undo(operator, drop, **{"as": "vault.people"})["outcome"] == "all"

@@ -149,7 +149,7 @@ def test_a_copy_stays_if_a_later_statement_has_removed_its_original(client, db):
     assert (scene.undo(), db.a.find_one()) == (("nothing", ["withheld"]), {"_id": 0, "new": "value"})
 
 
-def test_shifted_values_keep_their_last_copies_but_a_status_comes_back(scene):
+def test_shifted_values_keep_their_last_copies_but_a_status_forms_no_chain(scene):
     scene.db.a.insert_many({"_id": n, "mail": f"m{n}", "status": ["new", "paid"][n % 2]} for n in range(300))
     scene.begin()
     scene.db.a.bulk_write([UpdateOne({"_id": n}, {"$set": {"mail": f"m{n - 1}", "status": ["paid", "new"][n % 2]}}) for n in range(300)])
@@ -158,7 +158,7 @@ def test_shifted_values_keep_their_last_copies_but_a_status_comes_back(scene):
     assert scene.undo() == ("part", ["laterWrite", "withheld"])
     now = scene.contents()["a"]
     assert {each["mail"] for each in now} == {"later", *(f"m{n}" for n in range(299))}
-    assert [new["_id"] for new, old in zip(now, scene.before["a"]) if new["status"] != old["status"]] == [10]
+    assert [new["_id"] for new, old in zip(now, scene.before["a"]) if new["status"] != old["status"]] == list(range(10, 300))
     assert scene.undo(removeAnyway=True) == ("part", ["laterWrite"])
     assert [each["_id"] for each in scene.contents()["a"] if each not in scene.before["a"]] == [10]
 
@@ -188,7 +188,7 @@ def test_a_field_that_was_computed_from_a_lost_one_stays(scene):
         scene.db.a.replace_one({"_id": n}, {"other": "wrong", **new})
     scene.end()
     scene.db.a.update_many({}, {"$set": {"from": "later"}})
-    assert scene.undo() == ("part", ["laterWrite", "withheld"])
+    assert scene.undo() == ("nothing", ["laterWrite", "withheld"])
     assert [each["to"] for each in scene.contents()["a"]] == [new["to"] for _, new in changes]
 
 
@@ -199,8 +199,8 @@ def test_the_amount_of_a_document_that_cannot_come_back_stays_where_it_was_added
     scene.db.a.delete_one({"_id": 0})
     scene.end()
     scene.db.a.insert_one({"_id": 0, "v": 0})
-    assert scene.undo() == ("part", ["idTaken", "withheld"])
-    assert [each["v"] for each in scene.contents()["a"]] == [0, 100.1 + 40.2, 7]
+    assert scene.undo() == ("nothing", ["idTaken", "withheld"])
+    assert [each["v"] for each in scene.contents()["a"]] == [0, 100.1 + 40.2, 16]
 
 
 def test_a_preview_finds_the_writes_that_have_no_events(scene):

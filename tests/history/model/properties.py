@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from tests.history.model.state import (
     changed,
+    computed,
     difference,
     fields,
     placed_values,
@@ -43,7 +44,7 @@ class Step:
     period: dict
     # The collections that its `$out` has replaced.
     replaced: tuple = ()
-    # The documents that it has written without changing them.
+    # The documents that it has written without changing them, or has deleted without finding them.
     rewritten: set = field(default_factory=set)
 
     @property
@@ -90,18 +91,21 @@ class Undo:
     def conflicts(self, place):
         return [each for each in self.reply["conflicts"] if (each["collection"].partition(".")[2], each.get("id")) == place]
 
-    def is_other_half(self, step):
-        return not step.is_mistake and step.user == self.mistakes[0].user and step.only_removes
-
     def has_other_half(self):
-        """Whether the author of the mistakes has also removed values, and that is no mistake."""
-        return any(map(self.is_other_half, self.steps))
+        """Whether a statement that stays has destroyed a value of which the mistakes have a copy."""
+        copied = {value for step in self.mistakes for value in values(step.after) - values(step.before)}
+        return bool(copied & self.destroyed())
 
-    def given_up(self, with_halves=True):
-        """The values of which a statement that stays has destroyed a copy. Without the mistakes, that would have been the only copy, so
-        their undo may end without the value. The other half of a move gives nothing up, because it relies on the copy."""
-        steps = [step for step in self.steps if not step.is_mistake and (with_halves or not self.is_other_half(step))]
-        return {value for step in steps for value in step.destroyed}
+    def destroyed(self):
+        """The values of which a statement that stays has destroyed a copy."""
+        return {value for step in self.steps if not step.is_mistake for value in step.destroyed}
+
+    def given_up(self):
+        """The values that the undo may lose. Another user has replaced them by newer ones, so what was computed from them is outdated."""
+        if self.options.get("removeAnyway"):
+            return self.destroyed()
+        replacing = [step for step in self.steps if step.user != self.mistakes[0].user and not step.only_removes]
+        return {value for step in replacing for value in step.destroyed} & {value for step in self.steps for value in computed(step.after)}
 
     def overwritten(self):
         """The values that the reply lists as overwritten. Where collections change their names, any name may stand for them."""
@@ -143,7 +147,7 @@ def old_values_stay(undo):
     """A value that existed both before the script and before the undo exists afterwards. `removeAnyway` asks to give that up."""
     if undo.options.get("removeAnyway"):
         return False
-    expected = (values(undo.steps[0].before).keys() & values(undo.before).keys()) - undo.given_up(with_halves=False) - undo.overwritten()
+    expected = (values(undo.steps[0].before).keys() & values(undo.before).keys()) - undo.given_up() - undo.overwritten()
     lost = expected - values(undo.after).keys()
     demand(not lost, "old values", f"{sorted(lost)} are gone")
     return bool(expected)
@@ -170,7 +174,7 @@ def outcome_is_true(undo):
     reasons = [each["reason"] for each in reply["conflicts"] if not each["overwritten"]]
     demand((reply["conflictCount"], reply["withheld"]) == (len(reply["conflicts"]), reasons.count("withheld")), "outcome", "wrong counts")
     if outcome == "all":
-        missing = values(undo.earlier).keys() - undo.given_up() - undo.overwritten() - values(undo.after).keys()
+        missing = values(undo.earlier).keys() - undo.destroyed() - undo.overwritten() - values(undo.after).keys()
         demand(not missing, "outcome", f"all, but {sorted(missing)} are not back")
         demand(not reasons and not reply["leftOut"], "outcome", "all, but something is left")
     elif any(step.before != step.after for step in undo.mistakes):
@@ -200,11 +204,20 @@ def fields_are_back_or_listed(undo):
     return True
 
 
+def repeated_deletes_stay(undo):
+    """A document that another statement has deleted in vain does not come back, unless `force` lists that statement."""
+    places = {place for step in undo.steps if not step.is_mistake for place in step.rewritten if place not in step.before} - undo.before.keys()
+    for place in places:
+        demand(place not in undo.after or any(each["overwritten"] for each in undo.conflicts(place)), "repeated deletes", f"{place} is back")
+    return bool(places)
+
+
 def independent_documents_are_back(undo):
     """Only for collections without constraints. A document that no transaction and no other user has written can at most be withheld."""
     entangled = {place for step in undo.steps if step.is_transaction or not step.is_mistake for place in [*changed(step.before, step.after), *step.rewritten]}
     independent = set(changed(undo.earlier, undo.before)) - entangled
-    has_cause = any(step.removes for step in undo.steps if not step.is_mistake) or any(each["reason"] != "withheld" for each in undo.reply["conflicts"])
+    has_cause = any(step.removes or step.user == undo.mistakes[0].user for step in undo.steps if not step.is_mistake)
+    has_cause |= any(each["reason"] != "withheld" for each in undo.reply["conflicts"])
     for place in independent:
         reasons = {each["reason"] for each in undo.conflicts(place)}
         is_back = not reasons and undo.after.get(place) == undo.earlier.get(place)

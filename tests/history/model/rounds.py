@@ -27,6 +27,7 @@ from tests.history.model.state import changed, difference, fields
 from tests.history.model.statements import (
     THEMES,
     Generator,
+    SecondHalf,
     Transaction,
     Unkept,
     Unlogged,
@@ -92,7 +93,6 @@ class Round:
         self.stage, self.plan, self.rng = stage, plan, random.Random(plan.seed)
         self.names = ["a", "b", "c"] if plan.changes_collections else ["a", "b"]
         self.lines, self.covered, self.steps, self.state, self.aims = [], Counter(), [], {}, {}
-        self.has_rewrite = False
 
     def run(self):
         plan, stage = self.plan, self.stage
@@ -106,7 +106,7 @@ class Round:
                 self.lines.append("db.command('collMod', 'a', validator={'v': 1})")
                 self.db.command("collMod", "a", validator={"v": 1})
                 self.cleanup.callback(self.db.command, "collMod", "a", validator={})
-            if plan.choice == "steps" and not self.has_gap() and not self.has_rewrite:
+            if plan.choice == "steps" and not self.has_gap():
                 self.undo_in_steps()
             else:
                 self.undo_at_once()
@@ -137,7 +137,8 @@ class Round:
         self.since = self.now = self.stage.boundary()
         for number, (label, user, action) in enumerate(self.plan.actions):
             for statement in action(self.generator(label)):
-                if not self.run_statement(user, statement):
+                is_handed_over = isinstance(statement, SecondHalf) and user == USERS[0] and self.plan.choice in ("user", "ids", "half")
+                if not self.run_statement(USERS[1] if is_handed_over and self.rng.random() < 0.6 else user, statement):
                     break
             if number == 0 and self.plan.disturbance == "reshard":
                 key = self.rng.choice([{"_id": 1}, {"k": "hashed"}])
@@ -165,10 +166,12 @@ class Round:
             self.lines[-1] += f", fails with {error.code}"
             has_succeeded = False
         after, self.now = self.observe(), self.stage.boundary()
-        rewritten = {place for call in calls for place in call.addressed(before) if has_succeeded and before[place] == after.get(place)}
-        self.has_rewrite |= bool(rewritten)
+        rewritten = {place for call in calls for place in call.addressed(before) if has_succeeded and before.get(place) == after.get(place)}
+        if is_transaction:
+            # A transaction records no delete that finds nothing.
+            rewritten &= before.keys()
         if user == USERS[-1]:
-            self.undo_alone("its undo", before, scope=self.db.name, since=since)
+            self.cancel(before, scope=self.db.name, since=since)
             self.now = self.stage.boundary()
             if rewritten or set(self.db.list_collection_names()) - names:
                 # An undo leaves a collection that was only created, and a write that has changed nothing. Both are the work of another user.
@@ -220,24 +223,29 @@ class Round:
         self.lines[line] += f": {prediction(reply)}"
         return reply
 
-    def undo_alone(self, title, earlier, statements=1, **options):
-        """Takes the newest statement back. If its author has removed something before, that takes `removeAnyway`. Returns the last reply."""
-        reply = self.undo(title, statements, **options)
-        self.observe()
-        if reply["withheld"]:
-            demand(any(step.removes for step in self.steps), "step by step", "it withholds, although nothing was removed")
-            as_of = self.undo("its preview", statements, dryRun=True, removeAnyway=True, **options)["asOf"]
-            reply = self.undo(title, statements, asOf=as_of, removeAnyway=True, **options)
-            self.observe()
-        demand_state(self.state, earlier, "step by step")
-        return reply
+    def cancel(self, earlier, **options):
+        """Takes the newest statement back. After a step without history, that may need `removeAnyway`."""
+        if self.undo("its undo", **options)["withheld"]:
+            demand(self.has_gap(), "cancelled statement", "it withholds, although nothing is missing")
+            as_of = self.undo("its preview", dryRun=True, removeAnyway=True, **options)["asOf"]
+            self.undo("its undo", asOf=as_of, removeAnyway=True, **options)
+        demand_state(self.observe(), earlier, "cancelled statement")
 
     def undo_in_steps(self):
+        """A step may need the earlier ones: it may have moved what they have destroyed, and a write that has changed nothing has no id."""
         options = {name: value for name, value in self.plan.options.items() if name not in ("removeAnyway", "merge")}
-        for step in reversed(self.steps):
-            if ids := self.ids(step):
-                reply = self.undo_alone("the next step back", step.before, ids, **options)
+        for number, step in reversed(list(enumerate(self.steps))):
+            ids = not step.rewritten and self.ids(step)
+            reply = self.undo("the next step back", ids, **options) if ids else None
+            is_withheld = bool(reply and reply["withheld"])
+            demand(not is_withheld or any(earlier.removes for earlier in self.steps[:number]), "step by step", "it withholds, although nothing is missing")
+            if takes_rest := is_withheld or step.rewritten:
+                reply = self.undo("this step and the earlier ones", scope=self.db.name, until=step.period["until"], **options)
+            demand_state(self.observe(), self.steps[0 if takes_rest else number].before, "step by step")
+            if reply and reply["statementCount"]:
                 demand((reply["outcome"], reply["conflicts"]) == ("all", []), "step by step", "the reply denies the success")
+            if takes_rest:
+                break
         self.covered["step by step"] += len(self.steps) > 1
 
     def undo_at_once(self):
@@ -305,7 +313,7 @@ class Round:
             demand(not done.reply["conflicts"], "earlier bytes", "there are conflicts without another writer")
             self.covered["earlier bytes"] += done.after != done.before
         if not plan.changes_collections:
-            self.check(done, properties.fields_are_back_or_listed)
+            self.check(done, properties.fields_are_back_or_listed, properties.repeated_deletes_stay)
             if not plan.is_unique and not is_validated:
                 self.check(done, properties.independent_documents_are_back)
 

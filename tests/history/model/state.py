@@ -1,7 +1,8 @@
 """What a database holds. A state maps `(collection, _id)` to a document's bytes, and `(collection, None)` to the options of a view or a
 capped collection. An empty collection and a missing one are the same.
 
-The generator never makes the same string twice. So a string, here called a value, can be followed wherever statements move it.
+The generator never makes the same string twice. So a string, here called a value, can be followed wherever statements move it. A value that
+is computed from another one has a `COMPUTED` more at its end. The server sees two strings there, and the model sees a copy.
 """
 
 import functools
@@ -12,6 +13,7 @@ import bson
 AMOUNTS = ["m", "n", "o.m"]
 SCALARS = ["x", "y", "z", "o.x", "p.x"]
 ARRAYS = ["s", "t"]
+COMPUTED = "~"
 
 
 @functools.lru_cache(maxsize=4096)
@@ -34,11 +36,17 @@ def placed_values(state):
         for path, held in fields(raw).items():
             for value in held if isinstance(held, list) else [held]:
                 if isinstance(value, str) and place[1] is not None:
-                    yield value, place, path
+                    yield value.rstrip(COMPUTED), place, path
 
 
 def values(state):
     return Counter(value for value, _, _ in placed_values(state))
+
+
+def computed(state):
+    """The values that it has in a computed form."""
+    held = (value for raw in state.values() for own in fields(raw).values() for value in (own if isinstance(own, list) else [own]))
+    return {value.rstrip(COMPUTED) for value in held if isinstance(value, str) and value.endswith(COMPUTED)}
 
 
 def total(state):

@@ -5,7 +5,7 @@ Amounts move only within a document or within a transaction, because other write
 
 import bson
 
-from tests.history.model.state import AMOUNTS, ARRAYS, SCALARS, fields
+from tests.history.model.state import AMOUNTS, ARRAYS, COMPUTED, SCALARS, fields
 
 KEYS = range(8)
 
@@ -30,12 +30,18 @@ class Call:
         if self.method == "aggregate":
             target = self.arguments[0][-1].get("$merge")
             return {(target, key) for name, key in state if name == self.name} & state.keys()
+        if self.method.startswith("delete_") and "_id" in self.arguments[0]:
+            return {(self.name, self.arguments[0]["_id"])}
         is_addressed = self.method.startswith(("update_", "replace_")) and "_id" in self.arguments[0]
         return {(self.name, self.arguments[0]["_id"])} & state.keys() if is_addressed else set()
 
     def __str__(self):
         words = [*map(repr, self.arguments), *(f"{name}={value!r}" for name, value in self.options.items())]
         return f"{'.'.join(filter(None, ['db', self.name, self.method]))}({', '.join(words)})"
+
+
+class SecondHalf(Call):
+    """A call that destroys the source of a move. Another user may send it."""
 
 
 class Transaction:
@@ -178,6 +184,9 @@ class Generator:
     def delete(self):
         yield Call(self.name, "delete_many", self.some())
 
+    def delete_again(self):
+        yield delete(self.free_place())
+
     def replace(self):
         key = self.place[1]
         yield Call(self.name, "replace_one", {"_id": key, "k": key % 5}, self.document(key, self.held("u")), upsert=True)
@@ -239,6 +248,29 @@ class Generator:
         source, target = self.source_and_target(SCALARS)
         yield update(self.other_place, {"$set": {target: self.held(source)}})
         yield update(self.place, {"$unset": {source: 1}})
+
+    def compute(self, value):
+        return value + self.rng.choice([COMPUTED, COMPUTED, ""]) if isinstance(value, str) else value
+
+    def destroy(self, path):
+        change = self.rng.choice([None, {"$unset": {path: 1}}, {"$set": {path: self.value()}}])
+        return SecondHalf(self.name, "update_one" if change else "delete_one", {"_id": self.place[1]}, *[change] * bool(change))
+
+    def compute_in_place(self):
+        source, target = self.source_and_target(SCALARS)
+        by_pipeline = self.update_some([{"$set": {target: {"$concat": [f"${source}", COMPUTED]}}}])
+        yield self.rng.choice([by_pipeline, update(self.place, {"$set": {target: self.compute(self.held(source))}})])
+        yield self.destroy(source)
+
+    def compute_elsewhere(self):
+        source, target = self.source_and_target(SCALARS)
+        yield update(self.other_place, {"$set": {target: self.compute(self.held(source))}})
+        yield self.destroy(source)
+
+    def compute_document(self):
+        (source, _), (name, key) = self.source_and_target(SCALARS), self.free_place()
+        yield Call(name, "insert_one", {"_id": key, "k": key % 5, "u": self.free_unique(name), "v": 1, "x": self.compute(self.held(source))})
+        yield self.destroy(source)
 
     def exchange_values(self):
         source, target = self.source_and_target(SCALARS)
@@ -360,7 +392,7 @@ G = Generator
 PLAIN = [G.set, G.set, G.set, G.set_parent, G.unset, G.deposit, G.push, G.change_element, G.insert, G.insert, G.delete, G.replace]
 TRANSFERS = [G.transfer, G.transfer, G.transfer_within, G.move_document, G.close_account]
 MOVES = [G.rename_field, G.rename_field, G.move_by_pipeline, G.move_by_replacement, G.move_element, G.hand_over]
-COPIES = [G.copy_then_unset, G.copy_then_delete, G.push_then_unset, G.set_then_unset, G.exchange_values]
+COPIES = [G.copy_then_unset, G.copy_then_delete, G.push_then_unset, G.set_then_unset, G.exchange_values, G.compute_in_place, G.compute_elsewhere, G.compute_document]
 KEY_CHANGES = [G.exchange_keys, G.shift_keys, G.reload, G.take_key]
 DEFINITIONS = [G.drop, G.drop_and_seed, G.drop_database, G.rename, G.rename, G.exchange_names, G.out, G.migrate, G.migrate, G.convert_to_capped]
 GAPS = [G.migrate_unkept, G.migrate_unkept, G.drop_unkept, G.archive_unlogged]
@@ -368,8 +400,8 @@ WRITES = [*PLAIN, *TRANSFERS, *MOVES, *COPIES, G.mixed_transaction, G.mixed_tran
 
 # For each theme, the actions of the mistake and those of other users.
 THEMES = {
-    "writes": (WRITES, WRITES),
-    "transfers": (TRANSFERS, [*TRANSFERS, G.deposit, G.deposit, G.insert, G.set]),
+    "writes": (WRITES, WRITES + [G.delete_again] * 3),
+    "transfers": (TRANSFERS, [*TRANSFERS, G.deposit, G.deposit, G.insert, G.set, G.delete_again]),
     "moves": (MOVES + COPIES, PLAIN + MOVES),
     "keys": (KEY_CHANGES * 2 + TRANSFERS + [G.delete, G.copy_then_delete], [*KEY_CHANGES, G.insert, G.insert, G.set, G.deposit]),
     "validators": ([*TRANSFERS, *COPIES, G.make_valid, G.make_valid, G.delete, G.reload], PLAIN),

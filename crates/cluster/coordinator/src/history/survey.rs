@@ -23,6 +23,10 @@ use crate::changes::{Losses, PastEvent, PastReader, Watched};
 
 /// Most transactions that one undo takes back.
 const TRANSACTIONS_MAX: usize = 1_000_000;
+/// A slip is made once or twice. A script that repeats an `updateMany` so often takes its operands from somewhere.
+const LOOP_UPDATES_MIN: usize = 3;
+/// With more shapes of `updateMany` than these, the statements count as such a loop too.
+const SHAPES_MAX: usize = 1_000;
 /// Stands for the statements of loops among the ids of a selection. Shards send all statements of its period, and [`Chooser`] picks.
 const ANY_ID: (StatementId, StatementId) = (StatementId::of_hash(0), StatementId::of_hash(u64::MAX));
 
@@ -82,6 +86,9 @@ pub(super) struct Survey {
     pub(super) authors: BTreeSet<(String, String)>,
     /// Whether one of them may have copied data from other documents.
     pub(super) may_copy: bool,
+    /// Whether [`LOOP_UPDATES_MIN`] of them are an `updateMany` with one shape, and these numbers by the hashes of the shapes.
+    pub(super) is_loop: bool,
+    shapes: BTreeMap<u64, usize>,
     /// The collections whose writes cannot be undone one by one.
     unwritable: BTreeSet<CollectionId>,
     /// No chosen event is older.
@@ -192,11 +199,18 @@ impl Survey {
             self.last = self.last.max(logged.statement_time());
             self.has_undo |= stamp.author.is_undo();
             self.add_author(stamp);
+            if !self.is_loop && stamp.author.shape().starts_with("updateMany") {
+                let count =
+                    self.shapes.entry(document::key::hash(stamp.author.shape().as_bytes())).or_default();
+                *count += 1;
+                self.is_loop = *count >= LOOP_UPDATES_MIN || self.shapes.len() > SHAPES_MAX;
+            }
             self.definers.remove(&stamp.statement);
             self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
             self.add_match(stamp.statement, selection);
         }
-        self.may_copy |= logged.event.change != Change::Delete && Reads::of(logged) == Reads::Anything;
+        self.may_copy |=
+            logged.event.change != Change::Delete && Reads::of(logged, self.is_loop) == Reads::Anything;
         self.units.extend(UnitId::of(logged).map(|unit| (collection.id, unit)));
         let earliest = logged.statement_time().min(logged.position.time);
         if may_be_wide(logged) {

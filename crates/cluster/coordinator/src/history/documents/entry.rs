@@ -30,10 +30,11 @@ pub(in crate::history) enum Reads {
 }
 
 impl Reads {
-    pub(in crate::history) fn of(logged: &LoggedEvent) -> Reads {
+    /// `is_loop` says whether the statements repeat an `updateMany`, whose operands are then data.
+    pub(in crate::history) fn of(logged: &LoggedEvent, is_loop: bool) -> Reads {
         let Some(Stamp { author, .. }) = &logged.event.stamp else { return Reads::Anything };
         let many = author.shape().strip_prefix("updateMany(").filter(|rest| !rest.starts_with("{ _id: ?"));
-        match many.filter(|_| logged.transaction.is_none()) {
+        match many.filter(|_| logged.transaction.is_none() && !is_loop) {
             _ if author.is_undo() || author.application() == IMPORT => Reads::Nothing,
             Some(rest) if rest.ends_with("})") => Reads::Nothing,
             Some(rest) if rest.ends_with("])") => Reads::Document,

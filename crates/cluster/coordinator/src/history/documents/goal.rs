@@ -50,6 +50,7 @@ pub(in crate::history) struct Goal {
     /// How much the undo writes at most.
     pub(super) size: Size,
     statement_count: u64,
+    is_loop: bool,
     /// The transactions that have written to a collection that goes as a whole.
     pub(super) leaving_units: BTreeSet<UnitId>,
     /// What is known before the first document.
@@ -99,6 +100,7 @@ impl Goal {
             counts,
             size: Size { documents: counts.total(), document_bytes, bytes: 0 },
             statement_count: survey.tallies.count,
+            is_loop: survey.is_loop,
             leaving_units,
             rulings,
         }
@@ -130,6 +132,12 @@ impl Goal {
             Some(stamp) if stamp.author.is_undo() => Origin::OtherUndo,
             _ => Origin::Client,
         };
-        Source { role, origin, unit, time: past.logged.statement_time(), reads: Reads::of(&past.logged) }
+        Source {
+            role,
+            origin,
+            unit,
+            time: past.logged.statement_time(),
+            reads: Reads::of(&past.logged, self.is_loop),
+        }
     }
 }

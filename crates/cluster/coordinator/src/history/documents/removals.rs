@@ -170,7 +170,9 @@ impl History {
         for (id, (collection, until)) in losses {
             // The expiry of a time series has no stamps.
             let is_series = catalog.collection(id).is_some_and(|record| record.options.time_series.is_some());
-            if until >= vicinity.first && !is_series && vicinity.has_database(&collection) {
+            if until >= vicinity.first
+                && (vicinity.may_copy || !is_series && vicinity.has_database(&collection))
+            {
                 let name = chooser.sight.shown(&collection.namespace);
                 missing.add(format!("later writes to {name} have no history"), false);
             }
