@@ -253,7 +253,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     /// Stops a shard's replica on this node and removes all its data. On return, the removal is fsynced. Waiting
-    /// requests get an error. Does nothing if there is no replica.
+    /// requests get an error. Does nothing if there is no replica, or if it has diverged.
     pub async fn drop_replica(&self, shard: ShardId) -> base::Result<()> {
         self.drop_listed(&self.inner.shards, shard, |_| true).await
     }
@@ -277,7 +277,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         }
         let mut shards = SharedMap::clone(&listed.load());
         let Some(running) = shards.remove(&shard) else { return Ok(()) };
-        if !is_meant(running.shared.name.replica) {
+        if !is_meant(running.shared.name.replica) || self.has_diverged(shard) {
             return Ok(());
         }
         self.inner.dropped.lock().insert(running.shared.name.replica);

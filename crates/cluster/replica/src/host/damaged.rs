@@ -74,6 +74,12 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.damages.list.lock().contains_key(&replica)
     }
 
+    /// Whether this node's replica of a shard has diverged. Nothing may remove it then, or take its place.
+    pub(crate) fn has_diverged(&self, shard: ShardId) -> bool {
+        let list = self.inner.context.damages.list.lock();
+        list.values().any(|damage| damage.name.shard == shard && damage.has_diverged())
+    }
+
     /// Waits until there are damaged replicas, and returns them.
     pub async fn await_damage(&self) -> Vec<Damage> {
         loop {

@@ -115,7 +115,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         header: SnapshotHeader,
     ) -> Result<SnapshotReceiver, NotInstalled> {
         header.check(from, self.clock().now()).map_err(|reason| header.refuse(&reason))?;
-        if self.is_dropped(header.to) {
+        if self.is_dropped(header.to) || self.has_diverged(header.shard) {
             return Err(NotInstalled::Damaged);
         }
         let is_witness = header.is_for_witness();

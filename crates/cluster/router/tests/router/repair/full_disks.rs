@@ -141,7 +141,7 @@ async fn full_nodes_read_delete_and_drop_and_recover() {
     for (nodes, free) in [(1, SCARCE), (1, FULL), (3, SCARCE), (3, FULL)] {
         let cluster = filled(nodes, SUPPORTED).await;
         cluster.try_index(1, "a").await.expect("builds");
-        let large = insertion(&doc! { "text": "x".repeat(2 << 20) });
+        let large = insertion(&doc! { "_id": 1, "text": "x".repeat(2 << 20) });
         cluster.try_write(1, "large", large).await.expect("writes");
         cluster.leave(&Vec::from_iter((1..=nodes).map(|node| (node, free)))).await;
         assert_no_space(cluster.try_write(1, "things", insertion(&doc! { "_id": 10 })).await);
