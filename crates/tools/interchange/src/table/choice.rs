@@ -254,7 +254,7 @@ impl<'c> Chooser<'c> {
                 !are_thousands && numbers.padded.count < numbers.marked.count
             }
             // A column from another program may have decimal points beside the decimal commas. The reverse is not seen.
-            (DecimalMark::Point, DecimalMark::Comma) => are_thousands || self.has_groups,
+            (DecimalMark::Point, DecimalMark::Comma) => numbers.has_unmarked || self.has_groups,
             (DecimalMark::Comma, DecimalMark::Point) => true,
             _ => !are_thousands,
         };
@@ -288,6 +288,8 @@ impl<'c> Chooser<'c> {
         let is_comma = column.mark == DecimalMark::Comma;
         let is_shown = self.evident_mark == Some(column.mark);
         let is_guess = profile.given_mark.is_none() && !(is_shown && self.has_groups);
+        // Lists differ in their lengths.
+        let fits_file = is_shown && (is_comma || !(numbers.has_unmarked || numbers.has_evident_groups));
         let doubt = match numbers.lone_groups.cases() {
             _ if profile.given.is_some() || column.kind == ColumnType::Auto => None,
             _ if Setting::ColumnMark(column.name.clone(), column.mark).is_given(self.options) => None,
@@ -300,7 +302,7 @@ impl<'c> Chooser<'c> {
             {
                 Some((groups, "have another decimal mark than the other numbers"))
             }
-            _ if is_guess && !(is_shown && is_comma) && are_lists_plausible(numbers, self.delimiter) => {
+            _ if is_guess && !fits_file && are_lists_plausible(numbers, self.delimiter) => {
                 Some((&numbers.marked, "be a list"))
             }
             _ => may_be_code(&column.name, column.mark, numbers),
