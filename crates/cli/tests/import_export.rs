@@ -251,6 +251,19 @@ fn export_replaces_a_file_only_when_it_succeeds() {
 }
 
 #[test]
+fn an_export_that_has_lost_its_snapshot_follows_no_index() {
+    let node = NodeProcess::start(&["--enable-test-commands"]);
+    let documents: String = (0..1_100).map(|id| format!("{{_id: {id}, n: {}}}\n", -id)).collect();
+    assert_eq!(node.run(&["import", "test.c"], &documents).code, 0);
+    let failure = "{configureFailPoint: 'failCommand', mode: {times: 1}, data: {failCommands: ['getMore'], errorCode: 246}}";
+    node.shell(&[], &format!("db.c.createIndex({{n: 1}})\ndb.adminCommand({failure})\n"));
+    let rows =
+        node.ok(&["export", "test.c", "--filter", "{n: {$lte: 0}}", "--format", "csv", "--columns", "_id"]);
+    let ids: Vec<u32> = rows.lines().filter_map(|line| line.parse().ok()).collect();
+    assert_eq!(ids, (100..1_100).rev().chain(0..100).collect::<Vec<_>>());
+}
+
+#[test]
 fn the_commands_of_the_manual_restore_a_collection() {
     let node = NodeProcess::start(&[]);
     assert_eq!(node.run(&["import", "shop.orders"], &lines(3)).code, 0);

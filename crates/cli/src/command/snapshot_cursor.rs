@@ -1,7 +1,7 @@
 //! A find that reads one state of its collection if it can, and otherwise warns and reads the documents as they are.
 //!
 //! A snapshot may end early: at a reshard, or while the reader of a pipe pauses. The find then begins again without one, and leaves
-//! out what it has returned. Always holds: a document that nobody changes is returned exactly once.
+//! out what it has returned. Always holds: a document that matches all the time is returned exactly once.
 
 use std::collections::HashMap;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
@@ -43,7 +43,7 @@ impl<'c> SnapshotCursor<'c> {
         at_snapshot.insert("readConcern", doc! { "level": "snapshot" });
         let (cursor, returned) = match client.open_cursor(database, at_snapshot).await {
             Err(refusal @ ClientError::Refused(_)) => {
-                (open_current(client, database, &command).await.inspect(|_| warn(&refusal))?, None)
+                (open_scan(client, database, &command, refusal).await?, None)
             }
             opened => (opened?, Some(BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX)))),
         };
@@ -58,8 +58,7 @@ impl<'c> SnapshotCursor<'c> {
                         && let Some(returned) = self.returned.take() =>
                 {
                     self.skipped = counted(returned)?;
-                    self.cursor = open_current(self.client, self.database, &self.command).await?;
-                    warn(&error);
+                    self.cursor = open_scan(self.client, self.database, &self.command, error).await?;
                     continue;
                 }
                 Ok(None) => return Ok(None),
@@ -77,31 +76,28 @@ impl<'c> SnapshotCursor<'c> {
     }
 }
 
-/// Reads without an index, because an update can move a document past the cursor of an index, or ahead of it again.
-async fn open_current(
+/// Goes on without a snapshot, and without an index: an update can move a document behind the cursor of an index, or ahead of it again.
+/// A find that needs its index, as for `$text`, fails with the `reason` why it has no snapshot.
+async fn open_scan(
     client: &Client,
     database: &str,
     command: &Document,
+    reason: ClientError,
 ) -> Result<DocumentCursor, ClientError> {
     let mut scan = command.clone();
     scan.insert("hint", doc! { "$natural": 1 });
-    match client.open_cursor(database, scan).await {
-        // `$text` needs its index.
-        Err(error) if error.code() == Some(Code::BAD_VALUE) => {
-            client.open_cursor(database, command.clone()).await
-        }
-        opened => opened,
-    }
+    let cursor = match client.open_cursor(database, scan).await {
+        Err(error) if error.code() == Some(Code::BAD_VALUE) => return Err(reason),
+        opened => opened?,
+    };
+    output::warn(format!(
+        "the documents are not of one moment, so they may have only a part of the writes meanwhile: {reason}"
+    ));
+    Ok(cursor)
 }
 
 fn has_lost_snapshot(error: &ClientError) -> bool {
     matches!(error.code(), Some(Code::SNAPSHOT_TOO_OLD | Code::SNAPSHOT_UNAVAILABLE))
-}
-
-fn warn(reason: &ClientError) {
-    output::warn(format!(
-        "the documents are not of one moment, so they may have only a part of the writes meanwhile: {reason}"
-    ));
 }
 
 fn identity(document: &DocBuf) -> Identity {
