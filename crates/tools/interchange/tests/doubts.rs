@@ -88,7 +88,7 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
         let (both, lines) = (readings(text, "may be a header"), text.lines().count());
         assert_eq!((both[0].documents.len(), both[1].documents.len()), (lines - 1, lines));
     }
-    for odd in ["unknown", "n.a.", "?", "<5", "12a", "A1"] {
+    for odd in ["unknown", "n.a.", "?", "<5", "12a", "A1", "#12", "$5", "(5)"] {
         assert_eq!(readings(&format!("Ada,{odd}\nBob,12\nCy,13\n"), "may be a header")[1].documents.len(), 3);
     }
     for text in [
@@ -172,6 +172,15 @@ fn a_row_above_a_doubtful_header_may_be_data() {
     let all = readings("Ada,\nBob,Ulm\nCy,Rome\n", "line 2");
     assert_eq!(all[..3].iter().map(|reading| reading.documents.len()).collect::<Vec<_>>(), [1, 3, 2]);
     assert_eq!(readings("#x,1\n#y,2\nc,3\nd,4\ne,7\n", "a comment")[0].documents.len(), 5);
+}
+
+#[test]
+fn a_table_above_a_wider_one_is_no_title() {
+    for above in ["a,b\n1,2\n", "name,n\nAda,1\nBob,2\n"] {
+        readings(&format!("{above}\nc,d,e\n3,4,5\n6,7,8\n7,7,7\n"), "table of their own")[0]
+            .has("{c: 3, d: 4, e: 5}, {c: 6, d: 7, e: 8}, {c: 7, d: 7, e: 7}")
+            .is_clean();
+    }
 }
 
 #[test]

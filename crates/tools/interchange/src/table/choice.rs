@@ -25,6 +25,8 @@ pub(super) struct Chooser<'c> {
     /// The decimal mark and the order of dates of the columns that leave no doubt, if they agree.
     evident_mark: Option<DecimalMark>,
     evident_order: Option<DateOrder>,
+    /// Whether a decimal comma would be unusual in this file.
+    expects_points: bool,
     /// Whether one of these columns has separators of thousands too.
     has_groups: bool,
     /// Whether any column shows its own mark, or may have lists. One mark for the whole file would override that.
@@ -45,9 +47,12 @@ impl<'c> Chooser<'c> {
         let may_be_export = heading.has_header
             && matches!(delimiter, Some(b',' | b'\t'))
             && !profiles.iter().any(|profile| profile.is_foreign);
-        let marked = profiles.iter().filter_map(|profile| witness(profile, delimiter));
+        let has_points = profiles.iter().any(|profile| profile.evident_mark() == Some(DecimalMark::Point));
+        let expects_points = delimiter == Some(b',') || (has_points && delimiter != Some(b';'));
+        let marked = profiles.iter().filter_map(|profile| witness(profile, delimiter, expects_points));
         Chooser {
             options,
+            expects_points,
             has_own_marks: profiles
                 .iter()
                 .any(|it| it.evident_mark().is_some() || it.with_point.may_be_lists()),
@@ -302,7 +307,7 @@ impl<'c> Chooser<'c> {
             {
                 Some((groups, "have another decimal mark than the other numbers"))
             }
-            _ if is_guess && !fits_file && are_lists_plausible(numbers, self.delimiter) => {
+            _ if is_guess && !fits_file && are_lists_plausible(numbers, self.expects_points) => {
                 Some((&numbers.marked, "be a list"))
             }
             _ => may_be_code(&column.name, column.mark, numbers),
@@ -369,7 +374,11 @@ fn about(column: &str, what: &str) -> String {
 }
 
 /// The mark and the numbers of a column that shows how the file writes numbers. A column that has needed an option does not.
-fn witness(profile: &Profile, delimiter: Option<u8>) -> Option<(DecimalMark, &Numbers)> {
+fn witness(
+    profile: &Profile,
+    delimiter: Option<u8>,
+    expects_points: bool,
+) -> Option<(DecimalMark, &Numbers)> {
     let mark = profile.evident_mark().filter(|_| profile.given_mark.is_none())?;
     let numbers = profile.with(mark);
     // Times and addresses have points in every country, and lists have commas.
@@ -377,14 +386,13 @@ fn witness(profile: &Profile, delimiter: Option<u8>) -> Option<(DecimalMark, &Nu
         || numbers.codes.any()
         || (numbers.doubtful.any() && !numbers.has_fractions)
         || (delimiter == Some(b';') && numbers.may_be_times())
-        || are_lists_plausible(numbers, delimiter);
+        || are_lists_plausible(numbers, expects_points);
     (!may_be_text).then_some((mark, numbers))
 }
 
-/// A decimal comma is usual unless commas separate the cells. There, only amounts such as `"3,50"` are.
-fn are_lists_plausible(numbers: &Numbers, delimiter: Option<u8>) -> bool {
-    numbers.may_be_lists()
-        && (numbers.has_groups || (delimiter == Some(b',') && numbers.scales != Some((2, 2))))
+/// Amounts such as `3,50` are numbers even in a file that `expects_points`.
+fn are_lists_plausible(numbers: &Numbers, expects_points: bool) -> bool {
+    numbers.may_be_lists() && (numbers.has_groups || (expects_points && numbers.scales != Some((2, 2))))
 }
 
 /// The numbers of a column whose marks may separate the parts of versions, periods, times, lists or other codes, and what they may do.

@@ -85,13 +85,13 @@ impl Vote {
                 data: if usual > 0 { 0 } else { WEAK },
             }
         } else if alike * 5 <= cells.len() && looks.iter().any(|other| *other != Look::Words) {
-            // `12a`, `A1` and `<5` above numbers may be unusual values.
+            // `12a`, `A1`, `#12` and `<5` above numbers may be unusual values.
             let may_be_value = look != Look::Date
                 && top
                     .strip_prefix(char::is_uppercase)
                     .filter(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
                     .unwrap_or(top)
-                    .trim_start_matches(['<', '>', '=', '~', ' '])
+                    .trim_start_matches(|c: char| !c.is_alphanumeric() && c != '_')
                     .starts_with(|c: char| c.is_ascii_digit());
             Vote { name: usual + if may_be_value { WEAK } else { STRONG }, data: 0 }
         } else {

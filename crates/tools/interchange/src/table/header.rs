@@ -83,6 +83,13 @@ impl Heading {
         if options.skip_lines.is_none() && !has_row_names {
             check_second_row(&table, options)?;
         }
+        if may_be_table(titles) {
+            let text = format!("the lines above line {line} may be a title, or a table of their own");
+            return Err(Doubt::new(text, options)
+                .or(format!("the lines above line {line} are skipped"), |it| it.skip_lines = Some(line - 1))
+                .or(format!("the table begins in line {}", top.line), |it| it.skip_lines = Some(top.line - 1))
+                .into());
+        }
         if !titles.is_empty() {
             let text =
                 format!("the table begins in line {line}, and {} above it is skipped", excerpt(top.label()));
@@ -152,6 +159,16 @@ fn check(names: &[String]) -> Result<(), Problem> {
         return Err(Problem::new(text).see(Setting::Header).see(Setting::Columns));
     }
     Ok(())
+}
+
+/// Whether the rows above a header may be data: if one has several cells and begins with a number, or if two such rows have a number.
+fn may_be_table(titles: &[Row]) -> bool {
+    let mut scratch = Scratch::default();
+    let rows = titles.iter().filter(|row| row.filled() > 1 && !row.is_comment());
+    let numbers: Vec<_> = rows
+        .filter_map(|row| classes(row, &mut scratch).iter().position(|it| *it == Some(Class::Number)))
+        .collect();
+    numbers.len() > 1 || numbers.contains(&0)
 }
 
 /// Whether all rows have more cells than the header.
