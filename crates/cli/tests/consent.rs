@@ -1,7 +1,5 @@
 //! A script changes nothing that does lasting harm, unless it says `--yes`.
 
-use std::time::Duration;
-
 use crate::process::{NodeProcess, run};
 use crate::recover::peer;
 
@@ -51,29 +49,4 @@ fn drains_that_are_harmful_only_together_take_yes_also_at_the_same_time() {
     }
     first.ok(&["node", "drain", "n3", "n4", "--yes"]);
     assert_eq!(first.run(&["node", "drain", "n4"], "").code, 1, "a drain that has begun is judged too");
-}
-
-#[test]
-fn removing_the_last_replica_of_a_kept_drop_takes_yes() {
-    let first = NodeProcess::start(&[]);
-    let [_second, _third, fourth] = [(); 3].map(|()| NodeProcess::start(&["--join", &peer(&first)]));
-    first.ok(&["balancer", "stop"]);
-    first.ok(&["node", "replication", "1", "--yes"]);
-    let shell = |script: &str| {
-        let done = first.shell(&[], script);
-        assert_eq!(done.code, 0, "{}", done.stderr);
-    };
-    shell("db.orders.insertMany(Array.from({length: 1000}, (_, _id) => ({_id})))");
-    shell("db.adminCommand({moveChunk: 'test.orders', find: {_id: 1}, to: 'n4'})");
-    first.ok(&["node", "replication", "1"]);
-    shell("db.orders.drop(); db.adminCommand({psdbBalancer: 1, nodeDeadAfterSeconds: 5})");
-    drop(fourth.kill());
-    let is_dead = || {
-        std::thread::sleep(Duration::from_millis(250));
-        first.ok(&["node", "list"]).contains("n4 is dead")
-    };
-    assert!((0..240).any(|_| is_dead()));
-    let refused = first.run(&["node", "remove", "n4"], "");
-    assert!(refused.code == 1 && refused.stderr.contains("test.orders"), "{}", refused.stderr);
-    first.ok(&["node", "remove", "n4", "--yes"]);
 }

@@ -40,7 +40,9 @@ impl Nodes {
                 nodes.iter().try_for_each(|node| self.check_is_other(*node))?;
                 let given_up = nodes.iter().copied().filter(|node| self.may_give_up(&catalog, *node));
                 let marks = given_up.map(|node| Command::MarkDead { node });
-                let commands = marks.chain(nodes.iter().map(|node| Command::RemoveNode { node: *node }));
+                let releases = self.releases_of_lost_drops(&catalog, &nodes).await;
+                let commands =
+                    marks.chain(releases).chain(nodes.iter().map(|node| Command::RemoveNode { node: *node }));
                 (catalog.lowered_quorums(&nodes, None), commands.collect())
             }
             Shrink::Factor(factor) => {
@@ -59,7 +61,7 @@ impl Nodes {
     }
 }
 
-fn after(catalog: &Catalog, commands: Vec<Command>) -> Result<Catalog> {
+pub(super) fn after(catalog: &Catalog, commands: Vec<Command>) -> Result<Catalog> {
     commands.iter().try_fold(catalog.clone(), |next, command| next.after(&next.evaluate(command)?.0))
 }
 

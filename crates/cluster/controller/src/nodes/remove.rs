@@ -8,13 +8,14 @@ use std::time::Duration;
 use base::versions::Feature;
 use base::{Code, Error, NodeId, Result, ShardId};
 use catalog::policy::Policy;
-use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement};
+use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
 use cluster::OperationContext;
 use cluster::peer::{PeerRequest, Quorum};
 use cluster::survey::ANSWER_TIMEOUT;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Nodes;
+use super::preview::after;
 
 /// Number of shards whose primaries are looked for concurrently.
 const SHARDS_AT_A_TIME: usize = 64;
@@ -93,6 +94,15 @@ impl Nodes {
             if is_given_up {
                 self.cluster.catalog.change(Command::MarkDead { node }).await?;
             }
+            let releases = self.releases_of_lost_drops(&catalog, &[node]).await;
+            if !releases.is_empty() {
+                // A removal that is refused must release nothing.
+                let all = releases.iter().cloned().chain([Command::RemoveNode { node }]);
+                after(self.cluster.catalog.now().await?.as_ref(), all.collect())?;
+            }
+            for release in releases {
+                self.cluster.catalog.change(release).await?;
+            }
         }
         self.administer(Command::RemoveNode { node }).await?;
         // Of a lost site, a node keeps its vote until the other nodes are removed too, so their removals must not wait for this one.
@@ -114,6 +124,38 @@ impl Nodes {
                            removal ends by itself";
             Err(Error::new(Code::HOST_UNREACHABLE, message))
         })
+    }
+
+    /// Gives up the kept drops of which a shard has no majority for good once these dead nodes are removed. Such a shard would keep the
+    /// history of its database from being read. The catalog cannot tell, because it counts the empty successors of the lost replicas.
+    pub(super) async fn releases_of_lost_drops(&self, catalog: &Catalog, nodes: &[NodeId]) -> Vec<Command> {
+        let is_gone = |placed: &&ReplicaPlacement| {
+            catalog
+                .node(placed.node)
+                .is_none_or(|node| !node.is_member() || node.dead && nodes.contains(&node.id))
+        };
+        let is_lost = |shard: &&ShardPlacement| {
+            let is_original = |placed: &&ReplicaPlacement| {
+                shard.all_members().all(|other| other.successor != Some(placed.replica))
+            };
+            let originals = || shard.all_members().filter(is_original);
+            2 * originals().filter(is_gone).count() > originals().count()
+        };
+        let mut doubtful = Vec::new();
+        for record in catalog.collections() {
+            let Some(kept) = &record.kept_drop else { continue };
+            let shards = record.shard_map.shards.iter().filter(is_lost);
+            doubtful.extend(shards.map(|shard| (record.id, kept.time, shard.shard)));
+        }
+        // The successors may have taken over.
+        let cx = &OperationContext::default();
+        let asked = Vec::from_iter(doubtful.into_iter().map(|(collection, dropped, shard)| async move {
+            let found =
+                tokio::time::timeout(MINORITY_WAIT, self.primaries.confirmed_primary(cx, shard)).await;
+            (!matches!(found, Ok(Ok(_)))).then_some(Command::ReleaseCollection { collection, dropped })
+        }));
+        let releases: Vec<_> = futures::stream::iter(asked).buffered(SHARDS_AT_A_TIME).collect().await;
+        releases.into_iter().flatten().collect()
     }
 
     pub(super) fn check_is_other(&self, removed: NodeId) -> Result<()> {
