@@ -149,18 +149,26 @@ def test_a_copy_stays_if_a_later_statement_has_removed_its_original(client, db):
     assert (scene.undo(), db.a.find_one()) == (("nothing", ["withheld"]), {"_id": 0, "new": "value"})
 
 
-def test_shifted_values_keep_their_last_copies_but_a_status_forms_no_chain(scene):
-    scene.db.a.insert_many({"_id": n, "mail": f"m{n}", "status": ["new", "paid"][n % 2]} for n in range(300))
+def test_shifted_values_keep_their_last_copies(scene):
+    scene.db.a.insert_many({"_id": n, "mail": f"m{n}"} for n in range(300))
     scene.begin()
-    scene.db.a.bulk_write([UpdateOne({"_id": n}, {"$set": {"mail": f"m{n - 1}", "status": ["paid", "new"][n % 2]}}) for n in range(300)])
+    scene.db.a.bulk_write([UpdateOne({"_id": n}, {"$set": {"mail": f"m{n - 1}"}}) for n in range(300)])
     scene.end()
-    scene.db.a.update_one({"_id": 10}, {"$set": {"mail": "later", "status": "later"}})
-    assert scene.undo() == ("part", ["laterWrite", "withheld"])
-    now = scene.contents()["a"]
-    assert {each["mail"] for each in now} == {"later", *(f"m{n}" for n in range(299))}
-    assert [new["_id"] for new, old in zip(now, scene.before["a"]) if new["status"] != old["status"]] == list(range(10, 300))
+    scene.db.a.update_one({"_id": 10}, {"$set": {"mail": "later"}})
+    shifted = scene.contents()
+    assert (scene.undo(), scene.contents()) == (("nothing", ["laterWrite", "withheld"]), shifted)
     assert scene.undo(removeAnyway=True) == ("part", ["laterWrite"])
     assert [each["_id"] for each in scene.contents()["a"] if each not in scene.before["a"]] == [10]
+
+
+def test_a_later_write_holds_back_no_other_update_of_a_loop(scene):
+    scene.db.a.insert_many({"_id": n, "status": "paid", "v": 10 + n} for n in range(9))
+    scene.begin()
+    scene.db.a.bulk_write([UpdateOne({"_id": n}, {"$set": {"status": "void"}, "$inc": {"v": 2}}) for n in range(9)])
+    scene.end()
+    scene.db.a.update_one({"_id": 4}, {"$set": {"status": "sent", "v": 99}})
+    assert scene.undo() == ("part", ["laterWrite"])
+    assert [each["_id"] for each in scene.contents()["a"] if each not in scene.before["a"]] == [4]
 
 
 def test_a_document_that_would_expire_at_once_keeps_its_copy(scene):

@@ -348,18 +348,14 @@ impl<'w> Judgement<'w> {
     /// Notes what this document means for the others.
     pub(super) fn note(&self, found: &mut Findings) {
         for part in self.losses() {
+            let own = Balance::of([part.act]);
+            // A field that keeps a last copy cannot get its own old value back, which may have a copy too. This ends such chains at once.
+            let keeps_copy = part.fate == Fate::Held(WITHHELD)
+                && own.gained().any(|scalar| self.rulings.stranded.has(scalar, false));
             found.has_loss = true;
             found.stranded.is_anything |= part.act.is_whole();
-            found.stranded.lacks_source |= Balance::is_removal(part.act) && !part.is_tied;
-            found.stranded.add(&Balance::of([part.act]));
-        }
-        if self.rulings.stranded.count() > 0 {
-            let mut taken =
-                Vec::from_iter(self.taken().filter(|(write, _)| write.is_chosen()).map(|(_, act)| act));
-            taken.sort_by_key(|act| act.path());
-            for field in taken.chunk_by(|one, next| one.path() == next.path()) {
-                found.exchanges.add(&Balance::of(field.iter().copied()), &self.rulings.stranded);
-            }
+            found.stranded.lacks_source |= keeps_copy || Balance::is_removal(part.act) && !part.is_tied;
+            found.stranded.add(&own);
         }
         let withheld = self.parts.iter().filter(|part| part.fate == Fate::Held(WITHHELD));
         let withheld = BTreeSet::from_iter(withheld.filter_map(|part| part.write.source.unit));

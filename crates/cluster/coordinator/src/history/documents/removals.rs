@@ -213,8 +213,8 @@ impl History {
             values.lacks_source = true;
             values.is_anything |= is_own;
             match value {
-                Some((_, scalar)) if !scalar.is_common && loss.is_removal && (is_own || is_copied) => {
-                    values.add_removed(scalar)
+                Some((_, scalar)) if loss.is_removal && (is_own || is_copied) => {
+                    values.add_value(scalar, is_copied)
                 }
                 Some(_) => {}
                 None => values.is_unknown |= is_own,
@@ -308,7 +308,11 @@ impl Search {
         let is_elsewhere = loss.is_removal && !vicinity.written.contains(&place.0);
         !self.written.contains(&(place, Some(scalar)))
             && match scalar.is_number {
-                true => *count <= COPIES_MAX && loss.is_removal && vicinity.may_copy,
+                true => {
+                    *count <= COPIES_MAX
+                        && loss.is_removal
+                        && (vicinity.may_copy || loss.weight == Weight::Own)
+                }
                 false => *count <= COPIES_MAX || is_elsewhere,
             }
     }

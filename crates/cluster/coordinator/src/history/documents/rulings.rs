@@ -9,7 +9,7 @@ use base::Timestamp;
 
 use super::entry::UnitId;
 use super::step::Ordinal;
-use super::stranded::{Exchanges, Stranded, with_key};
+use super::stranded::{Stranded, with_key};
 use crate::history::report::{Conflict, TRANSACTION};
 
 /// About the memory of an entry of these sets and maps.
@@ -55,19 +55,13 @@ pub(super) struct Findings {
     pub(super) undone: BTreeMap<UnitId, bool>,
     pub(super) has_loss: bool,
     pub(super) stranded: Stranded,
-    pub(super) exchanges: Exchanges,
     /// Whether a step removes a document.
     pub(super) removes_documents: bool,
 }
 
 impl Findings {
     pub(super) fn size_bytes(&self) -> usize {
-        ITEM_BYTES
-            * (self.staying.len()
-                + self.overwrites.len()
-                + self.undone.len()
-                + self.stranded.count()
-                + self.exchanges.count())
+        ITEM_BYTES * (self.staying.len() + self.overwrites.len() + self.undone.len() + self.stranded.count())
     }
 }
 
@@ -103,7 +97,7 @@ impl Rulings {
             }
         }
         let begins_to_withhold = found.has_loss && !std::mem::replace(&mut self.withholds, true);
-        let strands_more = self.stranded.merge(found.stranded, found.exchanges);
+        let strands_more = self.stranded.merge(found.stranded);
         self.staying.len() > count || begins_to_withhold && found.removes_documents || strands_more
     }
 }

@@ -90,11 +90,6 @@ impl Balance {
         self.lost().all(|scalar| scalar.is_common)
     }
 
-    /// Whether nothing was written but placeholders.
-    pub(super) fn only_removes(&self) -> bool {
-        self.gained().all(|scalar| scalar.is_common)
-    }
-
     pub(super) fn gained(&self) -> impl Iterator<Item = Scalar> {
         self.counts.iter().filter(|(_, count)| **count > 0).map(|(scalar, _)| *scalar)
     }
