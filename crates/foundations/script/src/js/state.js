@@ -27,6 +27,8 @@ const guarded = new Map();
 /** The names of all temporary variables, and how many the last check has seen. */
 const temporaries = new Set();
 let checked = 0;
+/** The global names at the last check. */
+let listed;
 let call = 0;
 /** A script may catch an error, so the batch fails with this one too. */
 let refusal;
@@ -38,42 +40,56 @@ function refuse(what) {
 }
 
 const isObject = (value) => value === Object(value);
+const ownValue = (object, key) => Reflect.getOwnPropertyDescriptor(object, key)?.value;
 
-/** The values of an array, or the keys and values of another object, in turn. */
-function contents(object) {
+/** What a check compares of an object. With `keys`, those are only their values, and the number of all keys. */
+function contents(object, keys) {
+  if (keys) return [Reflect.ownKeys(object).length, ...keys.map((key) => ownValue(object, key))];
   if (object instanceof Array) return Object.values(object).concat(object.length);
-  const items = object instanceof Date ? ["time", object.getTime()] : [];
+  const items = object instanceof Date ? [object.getTime()] : [];
   if (object[STATE]) load(object[STATE]).forEach((value, key) => items.push(key, value));
-  else for (const key of Reflect.ownKeys(object)) items.push(key, Reflect.getOwnPropertyDescriptor(object, key).value);
+  else for (const key of Reflect.ownKeys(object)) items.push(key, ownValue(object, key));
   return items;
 }
 
-/** From now on, an object must not change. Nor may the objects within it: all of them, or those whose keys are among some `words`. */
-export function guard(what, root, words) {
-  if (!isObject(root)) return;
-  const reached = new Set([root]);
-  for (const object of reached) {
-    if (object === globalThis) continue;
-    const items = contents(object);
-    if (!guarded.has(object)) guarded.set(object, [what, items]);
-    items.forEach((item, index) => isObject(item) && (!words || words.has(items[index - 1])) && reached.add(item));
+/** From now on, a value must not change, nor may anything within it. */
+export function guard(what, value) {
+  for (const waiting = [value]; waiting.length; ) {
+    const object = waiting.pop();
+    if (!isObject(object) || guarded.has(object)) continue;
+    const before = contents(object);
+    guarded.set(object, { what, before });
+    before.forEach((item) => isObject(item) && waiting.push(item));
+  }
+}
+
+/** Guards the built-ins that a source names, and their properties that it names. A comparison of all would take longer than most batches. */
+export function guardBuiltIns(source) {
+  const words = new Set(source.match(/[\w$]+/g));
+  if (words.has("getPrototypeOf")) words.add("__proto__");
+  const reached = new Map();
+  const reach = (word, value) => isObject(value) && value !== globalThis && !reached.has(value) && reached.set(value, word);
+  for (const word of words) {
+    if (unnamed.delete(word)) builtIns.set(word, globalThis[word]);
+    reach(word, builtIns.get(word));
+    for (const sample of SAMPLES) reach(word, sample[word]);
+  }
+  for (const [object, word] of reached) {
+    if (!guarded.has(object)) guarded.set(object, { what: `the built-in '${word}'`, keys: [], before: contents(object, []) });
+    const { keys, before } = guarded.get(object);
+    for (const key of Reflect.ownKeys(object).filter((own) => words.has(own))) {
+      reach(word, ownValue(object, key));
+      if (!keys || keys.includes(key)) continue;
+      keys.push(key);
+      before.push(ownValue(object, key));
+    }
   }
 }
 
 /** Tells that the engine itself has changed an object. */
 export function acceptChange(object) {
-  if (guarded.has(object)) guarded.get(object)[1] = contents(object);
-}
-
-/** Guards the built-ins that a source names. A comparison of all built-ins would take longer than most batches. */
-export function guardBuiltIns(source) {
-  const words = new Set(source.match(/[\w$]+/g));
-  if (words.has("getPrototypeOf")) words.add("__proto__");
-  for (const word of words) {
-    if (unnamed.delete(word)) builtIns.set(word, globalThis[word]);
-    guard(`the built-in '${word}'`, builtIns.get(word), words);
-    for (const sample of SAMPLES) if (word in Object(sample)) guard(`the built-in '${word}'`, sample[word], words);
-  }
+  const entry = guarded.get(object);
+  if (entry) entry.before = contents(object, entry.keys);
 }
 
 /** The accessors of a variable that only the call which has set it may read. */
@@ -119,16 +135,21 @@ export function beginCall() {
  */
 export function checkState() {
   if (refusal) refuse();
-  for (const [object, [what, before]] of guarded) {
-    const now = contents(object);
+  for (const [object, { what, keys, before }] of guarded) {
+    const now = contents(object, keys);
     if (now.length !== before.length || now.some((item, index) => !Object.is(item, before[index]))) refuse(`changes ${what}`);
   }
-  for (const name of Object.getOwnPropertyNames(globalThis)) {
+  const names = Object.getOwnPropertyNames(globalThis);
+  const list = names.join("\0");
+  for (const name of list === listed ? [...builtIns.keys(), ...watched.keys()] : names) {
     if (unnamed.has(name) || GIVEN.includes(name)) continue;
-    const { get, value } = Reflect.getOwnPropertyDescriptor(globalThis, name);
+    const descriptor = Reflect.getOwnPropertyDescriptor(globalThis, name);
+    if (!descriptor) continue;
+    const { get, value } = descriptor;
     if (builtIns.has(name) ? get || Object.is(value, builtIns.get(name)) : get && get === watched.get(name)) continue;
     watch(name, temporary(name, value, call));
   }
+  listed = list;
   const hasNew = temporaries.size > checked;
   checked = temporaries.size;
   return hasNew;
