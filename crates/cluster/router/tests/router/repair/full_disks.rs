@@ -143,6 +143,7 @@ async fn full_nodes_read_delete_and_drop_and_recover() {
         cluster.try_index(1, "a").await.expect("builds");
         let large = insertion(&doc! { "_id": 1, "text": "x".repeat(2 << 20) });
         cluster.try_write(1, "large", large).await.expect("writes");
+        cluster.try_write(1, "other", insertion(&doc! { "_id": 1 })).await.expect("writes");
         cluster.leave(&Vec::from_iter((1..=nodes).map(|node| (node, free)))).await;
         assert_no_space(cluster.try_write(1, "things", insertion(&doc! { "_id": 10 })).await);
         assert_no_space(cluster.try_index(1, "b").await);
