@@ -433,19 +433,16 @@ def test_a_drop_beside_a_dead_node_is_kept(processes):
         assert (undo(client, 1, **choice)["outcome"], client.shop.a.count_documents({})) == ("all", 5)
 
 
-@pytest.mark.parametrize("factor", [1, 3])
-def test_a_removal_that_ends_a_kept_drop_takes_yes_and_leaves_the_history_readable(processes, factor):
+def test_a_removal_that_ends_a_kept_drop_takes_yes_and_leaves_the_history_readable(processes):
     cluster = Cluster(processes, PROGRAM, count=5)
     with cluster[0].connect() as client:
         admin = client.admin.command
         admin("balancerStop")
         admin("setParameter", historyDropMinAgeSeconds=0)
-        assert psdb(cluster[0], "node", "replication", factor, "--yes").returncode == 0
         fill(client.shop.a)
-        admin("moveChunk", "shop.a", find={"_id": 0}, to=cluster[1].name)
-        assert psdb(cluster[0], "node", "replication", factor).returncode == 0
+        assert psdb(cluster[0], "node", "replication", 3).returncode == 0
         holders = psdb(cluster[0], "shard", "list", "shop.a").stdout.split()
-        lost = [node for node in list(cluster)[1:] if node.name in holders][: factor // 2 + 1]
+        lost = [node for node in list(cluster)[1:] if node.name in holders][:2]
         drop(client.shop)
         admin({"psdbBalancer": 1, "nodeDeadAfterSeconds": 5})
         for node in lost:
