@@ -67,7 +67,7 @@ def test_a_period_does_not_grow_after_a_refusal(client, db):
 def test_a_statement_that_still_runs_on_another_node_is_not_all_back(cluster, client, db, is_killed):
     orders = db[f"orders{is_killed}"]
     shard(orders, 2)
-    orders.insert_many({"_id": n, "v": "right", "work": 0 if n else 3000} for n in range(20))
+    orders.insert_many([{"_id": "slow", "work": 3000}, *({"_id": n, "v": "right", "work": 0} for n in range(20))])
     period = {"scope": orders.full_name, "since": now(db)}
     with cluster[1].connect() as far, ThreadPoolExecutor() as pool:
         # Between its two halves, the command computes for a long time, unless the first document loses its work.
@@ -83,7 +83,7 @@ def test_a_statement_that_still_runs_on_another_node_is_not_all_back(cluster, cl
         if is_killed:
             client.admin.command("killOp", op=re.search(r'killOp\("(.*)"\)', advice)[1])
             assert "11601" in str(mistake.exception())
-        orders.update_one({"_id": 0}, {"$set": {"work": 0}})
+        orders.update_one({"_id": "slow"}, {"$set": {"work": 2}})
         assert is_killed or mistake.result().modified_count == 20
     assert (undo(client, 1, asOf=first["asOf"], **period)["outcome"], orders.distinct("v")) == ("all", ["right"])
 

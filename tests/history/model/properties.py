@@ -46,6 +46,8 @@ class Step:
     replaced: tuple = ()
     # The documents that it has written without changing them, or has deleted without finding them.
     rewritten: set = field(default_factory=set)
+    # Whether it may have dropped, replaced or renamed a collection.
+    moves_collection: bool = False
 
     @property
     def destroyed(self):
@@ -130,13 +132,10 @@ def sum_is_kept(undo):
     taken_back = undo.steps if any(each["overwritten"] for each in undo.reply["conflicts"]) else undo.mistakes
     if undo.options.get("merge") or any(total(step.before) != total(step.after) for step in taken_back):
         return False
-    # If another user has renamed the result of `$out` or of a conversion, the original comes back beside that listed copy.
+    # If a statement that stays has taken the result of `$out` or of a conversion away, the original comes back in addition.
     is_restored = any(each["action"] == "restore" for each in undo.reply["collections"])
-    if is_restored and any(each["reason"] == "laterWrite" and each.get("by", {}).get("shape") == "renameCollection" for each in undo.reply["conflicts"]):
-        return False
-    # It also comes back if another user has dropped the result of a conversion.
-    converted = {key for step in undo.mistakes for key in step.after.keys() - step.before.keys() if key[1] is None}
-    if is_restored and any(converted & (step.before.keys() - step.after.keys()) for step in undo.steps if not step.is_mistake):
+    is_rebuilt = any(step.replaced or any(key is None for _, key in step.after.keys() - step.before.keys()) for step in undo.mistakes)
+    if is_restored and is_rebuilt and any(step.moves_collection for step in undo.steps if not step.is_mistake):
         return False
     expected = total(undo.before) + undo.added_amount
     demand(total(undo.after) == expected, "sum", f"it is off by {total(undo.after) - expected}")

@@ -183,7 +183,8 @@ class Round:
             is_mistake = False
         if after != before or rewritten or self.plan.changes_collections or is_transaction and has_succeeded:
             replaced = tuple(name for call in calls if "$out" in str(call) for name in call.written())
-            self.steps.append(Step(user, is_mistake, is_transaction, is_gap, before, after, {"since": since, "until": self.now}, replaced, rewritten))
+            moves = bool(replaced) or any(call.method in ("drop", "rename", "command") for call in calls)
+            self.steps.append(Step(user, is_mistake, is_transaction, is_gap, before, after, {"since": since, "until": self.now}, replaced, rewritten, moves))
         for place in changed(before, after) if user == USERS[0] else []:
             self.aims.setdefault(place, set()).update(changed(fields(before.get(place)), fields(after.get(place))))
         return has_succeeded

@@ -180,7 +180,8 @@ async fn keep_everything(fixture: &Fixture) -> Outcome {
 
 async fn stamped(fixture: &Fixture) -> Outcome<(OperationContext, Stamp)> {
     let make = |router: Arc<Router>| async move {
-        Ok(router.new_stamp(&OperationContext::default(), &|| Author::new("", "scenario", "write")))
+        let author = || Author::new("", "scenario", "updateMany({}, { $inc: { n: ? } })");
+        Ok(router.new_stamp(&OperationContext::default(), &author))
     };
     let stamp = fixture.call(OTHER_ROUTER, make).await?.ok_or("the cluster keeps no history")?;
     Ok((OperationContext { stamp: Some(stamp.clone()), ..OperationContext::default() }, stamp))
