@@ -146,6 +146,13 @@ def test_a_copy_in_another_database_stays_after_another_program_has_destroyed_it
     assert_withheld(archive, choice)
 
 
+def test_a_computed_value_stays_if_the_chosen_overwrite_of_its_source_cannot_come_back(db, other):
+    db.c.insert_one({"_id": 7, "cents": 99})
+    choice = chosen(db, lambda db: (COMPUTATIONS["replaced"](db), db.a.update_one({"_id": 1}, {"$set": {"price": 8}})))
+    other.a.update_one({"_id": 1}, {"$set": {"price": 9}})
+    assert_withheld(db, choice)
+
+
 def test_the_operand_of_an_update_of_many_stays_if_anybody_has_deleted_it(db, other):
     db.b.insert_many({"_id": n, "tag": "old"} for n in range(9))
     choice = chosen(db, lambda db: db.b.update_many({}, {"$set": {"tag": "t2"}}))
@@ -184,7 +191,7 @@ def test_a_delete_that_has_found_nothing_is_a_later_write(db, other):
 def test_writes_that_change_nothing_stay_if_they_arrive_during_the_undo(db, other):
     db.b.insert_one({"_id": 0, "price": 2})
     db.c.insert_many({"_id": n, "price": 2} for n in range(4))
-    choice = chosen(db, lambda db: [*(db[name].update_many({}, {"$set": {"price": 9}}) for name in "abc"), db.c.delete_one({"_id": 3})])
+    choice = chosen(db, lambda db: [*(db[name].update_many({name: None}, {"$set": {"price": 9}}) for name in "abc"), db.c.delete_one({"_id": 3})])
     with other.client.start_session() as blocker, ThreadPoolExecutor() as pool:
         # The undo has written to the first collection, and waits for the second.
         blocker.start_transaction()

@@ -25,7 +25,7 @@ use crate::changes::{Losses, PastEvent, PastReader, Watched};
 const TRANSACTIONS_MAX: usize = 1_000_000;
 /// A slip is made once or twice. A script that repeats an `updateMany` so often takes its operands from somewhere.
 const LOOP_UPDATES_MIN: usize = 3;
-/// With more shapes of `updateMany` than these, the statements count as such a loop too.
+/// Further shapes count as one.
 const SHAPES_MAX: usize = 1_000;
 /// Stands for the statements of loops among the ids of a selection. Shards send all statements of its period, and [`Chooser`] picks.
 const ANY_ID: (StatementId, StatementId) = (StatementId::of_hash(0), StatementId::of_hash(u64::MAX));
@@ -86,9 +86,10 @@ pub(super) struct Survey {
     pub(super) authors: BTreeSet<(String, String)>,
     /// Whether one of them may have copied data from other documents.
     pub(super) may_copy: bool,
-    /// Whether [`LOOP_UPDATES_MIN`] of them are an `updateMany` with one shape, and these numbers by the hashes of the shapes.
+    /// Whether [`LOOP_UPDATES_MIN`] of them are an `updateMany` with one shape.
     pub(super) is_loop: bool,
-    shapes: BTreeMap<u64, usize>,
+    /// How many have each shape, by its hash.
+    pub(super) shapes: BTreeMap<u64, usize>,
     /// The collections whose writes cannot be undone one by one.
     unwritable: BTreeSet<CollectionId>,
     /// No chosen event is older.
@@ -199,12 +200,13 @@ impl Survey {
             self.last = self.last.max(logged.statement_time());
             self.has_undo |= stamp.author.is_undo();
             self.add_author(stamp);
-            if !self.is_loop && stamp.author.shape().starts_with("updateMany") {
-                let count =
-                    self.shapes.entry(document::key::hash(stamp.author.shape().as_bytes())).or_default();
-                *count += 1;
-                self.is_loop = *count >= LOOP_UPDATES_MIN || self.shapes.len() > SHAPES_MAX;
-            }
+            let (shape, is_full) = (stamp.author.shape(), self.shapes.len() >= SHAPES_MAX);
+            let count = self
+                .shapes
+                .entry(if is_full { 0 } else { document::key::hash(shape.as_bytes()) })
+                .or_default();
+            *count += 1;
+            self.is_loop |= *count >= LOOP_UPDATES_MIN && shape.starts_with("updateMany");
             self.definers.remove(&stamp.statement);
             self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
             self.add_match(stamp.statement, selection);

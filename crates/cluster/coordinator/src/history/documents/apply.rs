@@ -216,7 +216,8 @@ impl PlanApplier<'_> {
             Remedy::Remove(_) => self.report.withholds,
             _ => {
                 !self.stranded.is_empty()
-                    && step.balance().gained().any(|scalar| self.stranded.has(scalar, true))
+                    && (self.goal.rulings.may_move
+                        || step.balance().gained().any(|scalar| self.stranded.has(scalar, true)))
             }
         };
         let (withheld, batch): (Vec<_>, Vec<_>) = batch.into_iter().partition(is_withheld);

@@ -77,6 +77,7 @@ impl Goal {
         let UndoCommand { is_forced, removes_anyway, .. } = *command;
         let mut rulings =
             Rulings { is_forced, removes_anyway, stranded: missing.values, ..Rulings::default() };
+        rulings.may_move = survey.may_copy && survey.shapes.len() > 1;
         rulings.doubtful_until = survey.lost_until().filter(|_| command.is_partial);
         rulings.withholds = is_incomplete && !removes_anyway || missing.cause.is_some();
         rulings.stranded.is_anything |= is_incomplete && !removes_anyway;

@@ -1,7 +1,9 @@
 //! The steps that must be written in one transaction, and their order in it.
 //!
 //! Steps form a *group* if they take back the same transaction, if one frees a unique key that another one needs, or if one overwrites a
-//! value that only one other restores. Always holds: a step has a higher layer than the steps that free its keys, unless those *vacate*:
+//! value that may have been made from one that another restores.
+//!
+//! Always holds: a step has a higher layer than the steps that free its keys, unless those *vacate*:
 //! they remove their documents before all layers, and insert the old versions in their own.
 
 use std::collections::BTreeMap;
@@ -153,7 +155,7 @@ impl Groups {
         }
     }
 
-    fn unite(&mut self, one: Ordinal, other: Ordinal) {
+    pub(super) fn unite(&mut self, one: Ordinal, other: Ordinal) {
         let (one, other) = (self.root(one), self.root(other));
         self.entry(one.max(other)).group = one.min(other);
     }

@@ -215,7 +215,6 @@ impl<'w> Judgement<'w> {
             // What gives way to the chosen writes gets its old value back.
             let is_in_the_way = |act: &Act| act.path().is_some_and(|path| overlaps(&chosen, path));
             let is_back = match part.write.source.role {
-                Role::Chosen => has_moved,
                 Role::Overruled if has_moved => part.write.acts.iter().any(is_in_the_way),
                 Role::Overruled => !is_removal && is_in_the_way(part.act),
                 _ => false,
@@ -354,7 +353,9 @@ impl<'w> Judgement<'w> {
                 && own.gained().any(|scalar| self.rulings.stranded.has(scalar, false));
             found.has_loss = true;
             found.stranded.is_anything |= part.act.is_whole();
-            found.stranded.lacks_source |= keeps_copy || Balance::is_removal(part.act) && !part.is_tied;
+            found.stranded.lacks_source |= keeps_copy
+                || Balance::is_removal(part.act) && !part.is_tied
+                || self.rulings.may_move && own.lost().any(|scalar| !scalar.is_common);
             found.stranded.add(&own);
         }
         let withheld = self.parts.iter().filter(|part| part.fate == Fate::Held(WITHHELD));

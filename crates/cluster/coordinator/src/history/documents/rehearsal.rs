@@ -54,13 +54,17 @@ impl History {
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         for _ in 0..PASSES_MAX {
             let (mut groups, mut constraints) = (Groups::default(), Constraints::new(self, cx, goal));
+            let mut first = None;
             plan.entries.keep();
             while let Some(decision) = plan.next()? {
                 let document = decision.ordinal;
                 decision.outcome.units.iter().for_each(|unit| groups.add_to_unit(document, *unit));
                 if let Some(step) = decision.into_step() {
                     groups.removed.extend(matches!(step.remedy, Remedy::Remove(_)).then_some(document));
-                    if groups_exchanges(goal) {
+                    if groups_exchanges(goal) && goal.rulings.may_move {
+                        // Nothing tells from which document a value was computed.
+                        groups.unite(*first.get_or_insert(document), document);
+                    } else if groups_exchanges(goal) {
                         groups.add_values(&step);
                     }
                     constraints.add(step).await?;

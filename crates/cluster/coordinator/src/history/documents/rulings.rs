@@ -33,6 +33,8 @@ impl Refusal {
 pub(super) struct Rulings {
     pub(super) is_forced: bool,
     pub(super) removes_anyway: bool,
+    /// Whether one kind of statement may have overwritten what another kind has copied or computed from.
+    pub(super) may_move: bool,
     /// Transactions up to this commit may have written where the history is gone.
     pub(super) doubtful_until: Option<Timestamp>,
     /// The transactions that stay, each with the reason that its documents show.
