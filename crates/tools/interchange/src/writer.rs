@@ -34,7 +34,7 @@ pub struct WriteOptions {
     pub canonical: bool,
     /// Tables: the dotted paths to write. If there is none, those of all documents.
     pub columns: Vec<String>,
-    /// Delimited text: whether text that a spreadsheet would run as a formula gets no apostrophe.
+    /// Delimited text: whether text that a spreadsheet would run as a formula gets no apostrophe, and `1.125` no further zero.
     pub verbatim: bool,
 }
 
@@ -185,6 +185,9 @@ impl Writer {
                 None | Some(Bson::Null) => String::new(),
                 Some(Bson::ObjectId(id)) => id.to_hex(),
                 Some(Bson::DateTime(when)) if let Ok(text) = when.try_to_rfc3339_string() => text,
+                Some(value @ Bson::Double(_)) if !self.options.verbatim => {
+                    unlike_thousands(json::line(value, Form::Relaxed))
+                }
                 Some(value) => json::line(value, Form::Relaxed),
             };
             push_cell(&text, false, false, &self.options, &mut self.line);
@@ -201,6 +204,15 @@ impl Writer {
         self.line.clear();
         Ok(())
     }
+}
+
+/// Makes `1.1250` of `1.125`, which would be 1125 with a decimal comma.
+fn unlike_thousands(mut double: String) -> String {
+    let fits_both = double.trim_start_matches('-').split_once('.').is_some_and(|(before, after)| {
+        before.len() <= 3 && before != "0" && after.len() == 3 && !after.contains('e')
+    });
+    double.extend(fits_both.then_some('0'));
+    double
 }
 
 fn cannot_wait(error: io::Error) -> io::Error {

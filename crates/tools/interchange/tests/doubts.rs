@@ -207,6 +207,8 @@ fn times_and_versions_prove_no_decimal_point() {
         let all = readings(&text.replace(';', delimiter), words);
         assert!(all.iter().any(|reading| reading.documents[0].get_i32("people").is_ok()), "{all:?}");
     }
+    readings("position;part;stock\n1.1;bolt;1.250\n1.2;nut;2.375\n", "stock");
+    readings("model;engine;price\nGolf;1.6;12.999\nPolo;1.2;8.490\n", "price");
     readings("name,Net Long\nGold,215.301\nOil,850\n", "215.301");
 }
 
@@ -241,6 +243,7 @@ fn periods_times_and_versions_never_become_numbers_silently() {
         ("v", "1.2024", "10.2024"),
         ("v", "2024.10", "2024.11"),
         ("v", "1.9", "1.10"),
+        ("v", "2.10", "2.1\nc,2.35"),
         ("appVersion", "1.10", "1.11"),
         ("icd9", "250.1", "401.9"),
         ("month", "10.24", "11.20"),

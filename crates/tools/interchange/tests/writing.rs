@@ -132,6 +132,15 @@ fn a_table_has_the_fields_that_begin_late() {
 }
 
 #[test]
+fn fractions_that_look_like_thousands_come_back() {
+    let documents = [doc! { "_id": 1, "v": 1.125 }, doc! { "_id": 2, "v": -999.001 }];
+    for name in ["a.csv", "a.tsv"] {
+        assert_eq!(read(name, write(name, false, &documents)).documents, documents, "{name}");
+    }
+    assert_eq!(write("a.csv", true, &documents), b"_id,v\n1,1.125\n2,-999.001\n");
+}
+
+#[test]
 fn text_that_begins_like_a_comment_comes_back() {
     let documents = "{'# of': 'a', n: 1}, {'# of': '# pending', n: 2}, {'# of': '//cdn', n: 3}";
     round_trip(documents, "\"# of\",n").has(documents).is_clean();

@@ -381,11 +381,11 @@ fn witness(
 ) -> Option<(DecimalMark, &Numbers)> {
     let mark = profile.evident_mark().filter(|_| profile.given_mark.is_none())?;
     let numbers = profile.with(mark);
-    // Times and addresses have points in every country, and lists have commas.
+    // Times, positions and addresses have points in every country, and lists have commas.
     let may_be_text = (profile.given.is_none() && profile.texts.any())
         || numbers.codes.any()
         || (numbers.doubtful.any() && !numbers.has_fractions)
-        || (delimiter == Some(b';') && numbers.may_be_times())
+        || (delimiter == Some(b';') && (numbers.may_be_times() || numbers.may_be_positions()))
         || are_lists_plausible(numbers, expects_points);
     (!may_be_text).then_some((mark, numbers))
 }
@@ -405,7 +405,7 @@ fn may_be_code<'n>(name: &str, mark: DecimalMark, numbers: &'n Numbers) -> Optio
     let has_both_marks = numbers.has_evident_groups && numbers.has_fractions;
     let what = if has_both_marks || numbers.wholes == marked.count || names_an_amount(name) {
         return None;
-    } else if are_versions && numbers.padded.any() {
+    } else if (are_versions || numbers.counts_past_nine()) && numbers.padded.any() {
         return Some((&numbers.padded, "be a version, which needs its last zero"));
     } else if numbers.may_be_times() && (names_a_time(name) || numbers.are_quarter_hours()) {
         "be hours and minutes"

@@ -39,6 +39,9 @@ pub(super) struct Numbers {
     pub(super) periods: u64,
     /// The number of cells such as `1.9` and `1.10`.
     pub(super) versions: u64,
+    /// A bit for each small integer that is followed by `.1`, and by `.10`.
+    firsts: u128,
+    tenths: u128,
     /// The number of cells such as `12.0`, as data frames write integers.
     pub(super) wholes: u64,
     /// The number of cells such as `10.30`.
@@ -54,6 +57,16 @@ impl Numbers {
     /// Whether all commas may separate the elements of lists.
     pub(super) fn may_be_lists(&self) -> bool {
         self.lists > 0 && self.lists == self.marked.count
+    }
+
+    /// Whether there is both `1.1` and `1.10`, as in any outline or list of versions that counts so far.
+    pub(super) fn counts_past_nine(&self) -> bool {
+        self.firsts & self.tenths != 0
+    }
+
+    /// Whether there are several fractions, and all may be positions, versions or models such as `1.6`.
+    pub(super) fn may_be_positions(&self) -> bool {
+        self.versions > 1 && self.versions == self.marked.count
     }
 
     /// Whether all fractions may be minutes. Tenths alone, as in `1.5`, are rather a measurement.
@@ -80,6 +93,12 @@ impl Numbers {
             if let Some((before, after)) = text.split_once('.') {
                 self.periods += u64::from(is_period(after, before) || is_period(before, after));
                 self.versions += u64::from(after == "0" || (!after.starts_with('0') && is_in(after, 1..=29)));
+                let bit = || before.parse().ok().and_then(|major| 1_u128.checked_shl(major)).unwrap_or(0);
+                match after {
+                    "1" => self.firsts |= bit(),
+                    "10" => self.tenths |= bit(),
+                    _ => {}
+                }
                 self.wholes += u64::from(after == "0");
                 self.times += u64::from(is_time(before, after));
                 self.half_hours += u64::from(matches!(after, "00" | "30"));
