@@ -4,9 +4,11 @@ import contextlib
 import shutil
 import signal
 import subprocess
+import time
 
 import pymongo
 import pytest
+from bson import Int64, Timestamp
 from pymongo.errors import OperationFailure, PyMongoError
 
 from tests.harness import ENVIRONMENT, Node, Processes, until
@@ -27,7 +29,7 @@ def test_a_driver_of_two_clusters_is_refused_and_stays_with_one(tmp_path):
                     client.shop.late.insert_one({})
                     accepted += 1
                 except OperationFailure as refusal:
-                    assert refusal.code == 20
+                    assert refusal.code == 96
         counts = []
         for node in nodes:
             with node.connect() as client:
@@ -76,7 +78,7 @@ def test_jobs_of_one_command_stop_a_separate_node_until_an_operator_decides(tmp_
         stopped = next(node for node in nodes if refusal(node))
         stopped.kill()
         stopped.start()
-        assert refusal(stopped).code == 20
+        assert refusal(stopped).code == 96
         subprocess.run([PROGRAM, "node", "keep-address", "--uri", stopped.address], env=ENVIRONMENT, capture_output=True, check=True)
         assert count(stopped) == 0
 
@@ -87,11 +89,35 @@ def test_clients_that_move_to_a_new_cluster_for_good_stop_nobody(tmp_path):
         with old.connect() as client:
             times = [client.shop.command("insert", "orders", documents=[{}])["$clusterTime"] for _ in range(5)]
         old.kill()
-        for time in times:
-            with new.connect() as client, client.start_session() as session:
-                session.advance_cluster_time(time)
-                client.admin.command("endSessions", [], session=session)
+        for cluster_time in times:
+            depart(new, cluster_time)
         with new.connect() as client:
+            assert client.shop.orders.count_documents({}) == 0
+
+
+def depart(node, cluster_time):
+    with node.connect() as client, client.start_session() as session:
+        session.advance_cluster_time(cluster_time)
+        client.admin.command("endSessions", [], session=session)
+
+
+def test_clients_of_a_former_cluster_whose_clock_was_ahead_stop_nobody(tmp_path):
+    def issued(key, seconds):
+        signature = {"hash": int(seconds * 1000).to_bytes(8, "big") + bytes(12), "keyId": Int64(key)}
+        return {"clusterTime": Timestamp(int(time.time()) + 60, 1), "signature": signature}
+
+    with Processes(tmp_path) as processes:
+        node = Node(processes, PROGRAM, "new").start()
+        # A busy client shows how far that clock was ahead. Idle clients then leave just when their times seem to be new.
+        depart(node, issued(1, time.time() + 600))
+        for _ in range(7):
+            depart(node, issued(1, time.time()))
+        # Without a busy client, a few idle ones leave a while after their times.
+        for _ in range(2):
+            cluster_time = issued(2, time.time())
+            time.sleep(1.1)
+            depart(node, cluster_time)
+        with node.connect() as client:
             assert client.shop.orders.count_documents({}) == 0
 
 

@@ -39,6 +39,8 @@ pub(crate) struct Client {
     pub(crate) gossiped: AtomicU64,
     /// The time of another cluster for which it was last refused, and since when.
     pub(crate) refused_gossip: Mutex<Option<(base::Timestamp, MonoTime)>>,
+    /// Whether a gap in the transaction numbers of its sessions causes a retry (`other_cluster`).
+    pub(crate) has_checked_numbers: AtomicBool,
     /// See [`Client::is_load_balanced`].
     load_balanced: AtomicBool,
     /// What these users may do.
@@ -97,6 +99,7 @@ impl Client {
             streamed_topology: Mutex::default(),
             gossiped: AtomicU64::new(0),
             refused_gossip: Mutex::default(),
+            has_checked_numbers: AtomicBool::new(false),
             load_balanced: AtomicBool::new(false),
             running: Mutex::default(),
             impaired: Notify::new(),

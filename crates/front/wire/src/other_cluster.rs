@@ -7,13 +7,17 @@
 //! 1. A command is refused if its time was issued while this node ran, or is later than that of the connection's previous command.
 //! 2. A client that sends only one command shows no sign until its `endSessions`, whose errors nobody sees. If such clients keep bringing
 //!    new times, a node without other members opens a claim (`address_claim`). A node with an open claim serves nobody.
+//! 3. The Node.js driver keeps a time for each connection, so another cluster's time comes only with a retry. If a session of this driver
+//!    skips a transaction number, a node without other members asks for a retry. The driver takes it to another address if it has one,
+//!    where rule 1 applies. Otherwise the retry comes back, and runs.
 //!
-//! Always holds: a refusal has no `$clusterTime`. The client thus stays with the other cluster, and that cluster accepts it.
+//! Always holds: a refusal by rule 1 or 2 has no `$clusterTime`. The client thus stays with the other cluster, and that cluster accepts it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::{Code, Error, Result, Timestamp};
+use base::{Code, Error, Result, SessionId, Timestamp};
 use catalog::RecoveryId;
 use protocol::reply::Reply;
 use protocol::signature::Signature;
@@ -26,8 +30,50 @@ use crate::removed_node::is_answered;
 const REFUSAL_MAX: Duration = Duration::from_secs(5);
 /// A signature that is further in the future comes from a wrong clock, and does not show when its cluster ran.
 const CLOCK_ERROR_MAX_MS: i64 = 1000;
-/// Most clusters whose departing clients a node remembers. Clients choose how many there are.
-const DEPARTURES_MAX: usize = 16;
+/// Most other clusters, and most sessions, that a node remembers. Clients choose how many there are.
+const CLUSTERS_MAX: usize = 16;
+const SESSIONS_MAX: usize = 4096;
+/// The weight of departures that opens a claim, and that of one whose time was issued just now. Any other weighs 1, because an idle client
+/// of a former cluster whose clock was ahead looks the same.
+const DEPARTURES_WEIGHT_MAX: u8 = 6;
+const FRESH_DEPARTURE_WEIGHT: u8 = 3;
+/// Not `IllegalOperation`: for a write, the Node.js driver replaces its message with the advice to turn retries off.
+const REFUSAL: Code = Code::OPERATION_FAILED;
+const ADVICE: &str = "Nothing was changed. List only the nodes of one cluster in the connection string or the load balancer: 'psdb node \
+                      list' shows them. To make one cluster of separate nodes, start all but one on empty data directories with --join.";
+
+/// What a node has seen of other clusters.
+#[derive(Default)]
+pub(crate) struct Sightings {
+    /// By their keys.
+    clusters: BTreeMap<i64, Foreign>,
+    sessions: BTreeMap<SessionId, Numbers>,
+}
+
+/// What the clients of one other cluster have shown.
+#[derive(Default)]
+struct Foreign {
+    /// The latest signature that came from the future. Earlier ones have the same wrong clock.
+    ahead_ms: i64,
+    /// When the last counted client ended its sessions here.
+    departed_ms: i64,
+    departures_weight: u8,
+}
+
+/// The transaction numbers of one session.
+struct Numbers {
+    accepted: i64,
+    /// The write for which a retry was asked.
+    returned: Option<i64>,
+}
+
+/// The entry of `key`. A full `map` forgets another one.
+fn bounded_entry<K: Ord, V>(map: &mut BTreeMap<K, V>, max: usize, key: K, new: V) -> &mut V {
+    if map.len() >= max && !map.contains_key(&key) {
+        map.pop_first();
+    }
+    map.entry(key).or_insert(new)
+}
 
 /// The `keyId` by which `$clusterTime` names a cluster. A recovery makes another cluster.
 pub fn cluster_key(cluster_id: &str, recoveries: &[RecoveryId]) -> i64 {
@@ -42,12 +88,50 @@ pub(crate) fn check(call: &Call<'_>) -> Result<()> {
     if let Some(claim) = call.state.open_claim() {
         return check_claimed(call, claim);
     }
-    let Some((time, signature)) = call.gossiped_time() else { return Ok(()) };
-    if signature.cluster_key != call.state.settings.cluster_key {
-        return check_foreign(call, time, signature);
+    if let Some((time, signature)) = call.gossiped_time() {
+        match signature.cluster_key == call.state.settings.cluster_key {
+            true => call.client.gossiped.store(time.to_u64(), Ordering::Relaxed),
+            false => check_foreign(call, time, signature)?,
+        }
     }
-    call.client.gossiped.store(time.to_u64(), Ordering::Relaxed);
-    Ok(())
+    if call.client.has_checked_numbers.load(Ordering::Relaxed) { check_number(call) } else { Ok(()) }
+}
+
+/// Turns rule 3 on for a connection, by the name of the driver in its handshake.
+pub(crate) fn note_driver(call: &Call<'_>, name: &str) {
+    call.client.has_checked_numbers.store(name.starts_with("nodejs") && is_alone(call), Ordering::Relaxed);
+}
+
+fn is_alone(call: &Call<'_>) -> bool {
+    call.state.backend.members().nodes.len() <= 1
+}
+
+/// An empty transaction skips a number too, so a gap alone proves nothing.
+fn check_number(call: &Call<'_>) -> Result<()> {
+    let (Some(session), Ok(Some(number))) = (call.context.session, call.generic.integer("txnNumber")) else {
+        return Ok(());
+    };
+    let mut sightings = call.state.sightings.lock();
+    let first = Numbers { accepted: number, returned: None };
+    let known = bounded_entry(&mut sightings.sessions, SESSIONS_MAX, session, first);
+    if number <= known.accepted.saturating_add(1)
+        || known.returned == Some(number)
+        || call.is_in_transaction()
+    {
+        known.accepted = known.accepted.max(number);
+        return Ok(());
+    }
+    known.returned = Some(number);
+    drop(sightings);
+    if !is_alone(call) {
+        call.client.has_checked_numbers.store(false, Ordering::Relaxed);
+        return Ok(());
+    }
+    // Drivers retry after this code, and go on using the node.
+    let message = format!(
+        "This client has sent earlier writes elsewhere, perhaps to a node of another cluster. {ADVICE}"
+    );
+    Err(Error::new(Code::HOST_UNREACHABLE, message))
 }
 
 /// Adds `operationTime` and `$clusterTime` to a reply, unless it is a refusal of this module.
@@ -83,7 +167,7 @@ fn check_claimed(call: &Call<'_>, claim: Claim) -> Result<()> {
     // real one. Of separate nodes, none has all data, so the application must see the error.
     let (is_greeting, code) = match claim {
         Claim::Member => (false, Code::SHUTDOWN_IN_PROGRESS),
-        Claim::SharedClients => (call.spec.name == "hello", Code::ILLEGAL_OPERATION),
+        Claim::SharedClients => (call.spec.name == "hello", REFUSAL),
     };
     if decides || is_greeting || is_answered(call) {
         return Ok(());
@@ -97,8 +181,7 @@ fn check_claimed(call: &Call<'_>, claim: Claim) -> Result<()> {
 #[cold]
 fn check_foreign(call: &Call<'_>, time: Timestamp, signature: Signature) -> Result<()> {
     let now_ms = call.state.clock.wall_ms();
-    let ran_beside =
-        (call.state.started_ms..=now_ms.saturating_add(CLOCK_ERROR_MAX_MS)).contains(&signature.issued_ms);
+    let ran_beside = ran_beside(call, signature, now_ms);
     if matches!(call.spec.needs, Needs::Nothing) {
         if ran_beside && call.spec.name == "endSessions" {
             note_departure(call, signature, now_ms);
@@ -113,6 +196,20 @@ fn check_foreign(call: &Call<'_>, time: Timestamp, signature: Signature) -> Resu
     Ok(())
 }
 
+/// Whether `signature` was issued while this node ran, as far as the clocks can show that.
+fn ran_beside(call: &Call<'_>, signature: Signature, now_ms: i64) -> bool {
+    if signature.issued_ms < call.state.started_ms {
+        return false;
+    }
+    let mut sightings = call.state.sightings.lock();
+    let known =
+        bounded_entry(&mut sightings.clusters, CLUSTERS_MAX, signature.cluster_key, Foreign::default());
+    if signature.issued_ms > now_ms.saturating_add(CLOCK_ERROR_MAX_MS) {
+        known.ahead_ms = known.ahead_ms.max(signature.issued_ms);
+    }
+    signature.issued_ms > known.ahead_ms.saturating_add(CLOCK_ERROR_MAX_MS)
+}
+
 fn check_still_used(call: &Call<'_>, time: Timestamp) -> Result<()> {
     let (mut refused, now) = (call.client.refused_gossip.lock(), call.state.clock.monotonic());
     let since = refused.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
@@ -120,28 +217,30 @@ fn check_still_used(call: &Call<'_>, time: Timestamp) -> Result<()> {
     if now.since(since) >= REFUSAL_MAX {
         return Ok(());
     }
-    let message = "This client also uses a node of another cluster, which has other data. Nothing was changed. List only the nodes of \
-                   one cluster in the connection string or the load balancer: 'psdb node list' shows them. To make one cluster of \
-                   separate nodes, start all but one on empty data directories with --join.";
-    Err(Error::new(Code::ILLEGAL_OPERATION, message))
+    Err(Error::new(
+        REFUSAL,
+        format!("This client also uses a node of another cluster, which has other data. {ADVICE}"),
+    ))
 }
 
-/// One departing client may have moved here for good. But if the other cluster has served a second one since, both clusters are in use.
+/// One departing client may have moved here for good. But if the other cluster has served the next one since, both clusters are in use.
 fn note_departure(call: &Call<'_>, signature: Signature, now_ms: i64) {
-    let (state, key) = (call.state, signature.cluster_key);
+    let state = call.state;
     let is_stranger = state.settings.authorization && call.context.user.is_none();
     let Some(claims) = &state.settings.address_claim else { return };
-    if is_stranger || state.backend.members().nodes.len() > 1 {
+    if is_stranger || !is_alone(call) {
         return;
     }
-    let mut departures = state.departures.lock();
-    if departures.len() >= DEPARTURES_MAX && !departures.contains_key(&key) {
-        departures.pop_first();
-    }
-    if signature.issued_ms > *departures.entry(key).or_insert(now_ms.max(signature.issued_ms)) {
+    let mut sightings = state.sightings.lock();
+    let known = sightings.clusters.get_mut(&signature.cluster_key);
+    let Some(known) = known.filter(|known| signature.issued_ms > known.departed_ms) else { return };
+    let is_fresh = now_ms.saturating_sub(signature.issued_ms) <= CLOCK_ERROR_MAX_MS;
+    known.departed_ms = now_ms.max(signature.issued_ms);
+    known.departures_weight += if is_fresh { FRESH_DEPARTURE_WEIGHT } else { 1 };
+    if known.departures_weight >= DEPARTURES_WEIGHT_MAX {
         // Clients that have begun before the operator's decision prove nothing after it.
-        departures.clear();
-        drop(departures);
+        sightings.clusters.clear();
+        drop(sightings);
         claims.note_shared_clients();
     }
 }

@@ -146,8 +146,7 @@ pub struct WireState {
     pub(crate) started: MonoTime,
     /// The wall clock at that moment.
     pub(crate) started_ms: i64,
-    /// For other clusters, by their keys: when one of their clients first ended its sessions here (`other_cluster`).
-    pub(crate) departures: Mutex<BTreeMap<i64, i64>>,
+    pub(crate) sightings: Mutex<crate::other_cluster::Sightings>,
     topologies: Topologies,
     /// See [`WireState::confirm_primary`].
     pub(crate) confirmed_primary: Mutex<Timestamp>,
@@ -174,7 +173,7 @@ impl WireState {
             process_id: ObjectId::from_bytes([s0, s1, s2, s3, a, b, c, d, e, f, g, h]),
             started: clock.monotonic(),
             started_ms,
-            departures: Mutex::default(),
+            sightings: Mutex::default(),
             issuers: IssuerKeys::of(&settings.access.providers),
             password_guesses: PasswordGuesses::default(),
             backend,

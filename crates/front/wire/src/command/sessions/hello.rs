@@ -214,14 +214,15 @@ fn note_client(call: &Call<'_>) {
     let part = |section: &str, field: &str| -> Option<String> {
         Some(client.get(section)?.as_document()?.get(field)?.as_str()?.to_owned())
     };
-    let application = part("application", "name");
+    let (application, driver) = (part("application", "name"), part("driver", "name"));
     debug!(
         target: LOG_TARGET,
         connection = call.client.id,
-        driver = part("driver", "name"),
+        driver,
         version = part("driver", "version"),
         application,
         "client metadata"
     );
     *call.client.application.lock() = application;
+    crate::other_cluster::note_driver(call, driver.as_deref().unwrap_or_default());
 }
