@@ -150,7 +150,7 @@ def test_a_computed_value_stays_if_the_chosen_overwrite_of_its_source_cannot_com
     db.c.insert_one({"_id": 7, "cents": 99})
     choice = chosen(db, lambda db: (COMPUTATIONS["replaced"](db), db.a.update_one({"_id": 1}, {"$set": {"price": 8}})))
     other.a.update_one({"_id": 1}, {"$set": {"price": 9}})
-    assert_withheld(db, choice)
+    assert ([each["reason"] for each in undo(db.client, 1, **choice)["conflicts"]], db.c.distinct("cents")) == (["laterWrite", "withheld"], [350])
 
 
 def test_the_operand_of_an_update_of_many_stays_if_anybody_has_deleted_it(db, other):
