@@ -182,9 +182,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Action::Replication { target, factor, yes } => replication(&target.connect()?, factor, yes).await,
         Action::Remove { target, names, yes } => {
             let (client, names) = (target.connect()?, distinct(names));
-            agree(&client, doc! { "psdbNode": 1, "remove": &names }, yes).await?;
+            let has_agreed = agree(&client, doc! { "psdbNode": 1, "remove": &names }, yes).await?;
             for name in names {
-                remove(&client, &name).await?;
+                remove(&client, &name, has_agreed).await?;
             }
             Ok(())
         }
@@ -387,11 +387,15 @@ async fn harms(client: &Client, mut command: Document) -> Result<Vec<String>, Fa
     })
 }
 
-async fn remove(client: &Client, name: &str) -> Result<(), Failure> {
+async fn remove(client: &Client, name: &str, has_agreed: bool) -> Result<(), Failure> {
+    let mut command = doc! { "psdbNode": 1, "remove": name };
+    // Two removals at the same time can each be harmless alone.
+    if !has_agreed {
+        command.insert("keepQuorums", true);
+    }
     let began = Instant::now();
     loop {
-        let command = doc! { "psdbNode": 1, "remove": name };
-        match client.run_command("admin", command).await {
+        match client.run_command("admin", command.clone()).await {
             Ok(_) => {
                 return output::say(format!("{name} was removed from the cluster and can be stopped"));
             }

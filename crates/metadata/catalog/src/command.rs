@@ -142,6 +142,9 @@ pub enum Command {
     RemoveNode {
         /// The node.
         node: NodeId,
+        /// Whether it also fails with `IllegalOperation` if a quorum would be lower. A leader of an earlier release ignores this.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_quorums: bool,
     },
     /// Marks a node as dead after a long time without an answer, so that its replicas are rebuilt on other nodes. Fails
     /// with `NodeNotFound` when it is not in the cluster.

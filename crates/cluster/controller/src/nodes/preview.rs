@@ -41,8 +41,9 @@ impl Nodes {
                 let given_up = nodes.iter().copied().filter(|node| self.may_give_up(&catalog, *node));
                 let marks = given_up.map(|node| Command::MarkDead { node });
                 let releases = self.releases_of_lost_drops(&catalog, &nodes).await;
-                let commands =
-                    marks.chain(releases).chain(nodes.iter().map(|node| Command::RemoveNode { node: *node }));
+                let commands = marks.chain(releases).chain(
+                    nodes.iter().map(|node| Command::RemoveNode { node: *node, keeps_quorums: false }),
+                );
                 (catalog.lowered_quorums(&nodes, None), commands.collect())
             }
             Shrink::Factor(factor) => {

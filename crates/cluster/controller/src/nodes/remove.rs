@@ -81,9 +81,10 @@ impl Nodes {
     /// Removes an empty or dead node from the cluster, or a silent node of a pair. On return, no group needs it, and it may be switched off.
     /// Fails with `NodeNotFound`; with `IllegalOperation` if it holds replicas that others need, or if it is this
     /// node; and with `ConflictingOperationInProgress` (117) until another node has taken over its vote in the
-    /// catalog.
-    pub async fn remove_node(&self, cx: &OperationContext, node: NodeId) -> Result<()> {
+    /// catalog. With `keeps_quorums`, it also fails with `IllegalOperation` if a quorum would be lower.
+    pub async fn remove_node(&self, cx: &OperationContext, node: NodeId, keeps_quorums: bool) -> Result<()> {
         self.check_is_other(node)?;
+        let removal = Command::RemoveNode { node, keeps_quorums };
         let catalog = self.cluster.catalog.now().await?;
         if let Some(record) = catalog.node(node).filter(|record| record.is_member()) {
             let is_given_up = self.may_give_up(&catalog, node);
@@ -97,14 +98,14 @@ impl Nodes {
             let releases = self.releases_of_lost_drops(&catalog, &[node]).await;
             if !releases.is_empty() {
                 // A removal that is refused must release nothing.
-                let all = releases.iter().cloned().chain([Command::RemoveNode { node }]);
+                let all = releases.iter().cloned().chain([removal.clone()]);
                 after(self.cluster.catalog.now().await?.as_ref(), all.collect())?;
             }
             for release in releases {
                 self.cluster.catalog.change(release).await?;
             }
         }
-        self.administer(Command::RemoveNode { node }).await?;
+        self.administer(removal).await?;
         // Of a lost site, a node keeps its vote until the other nodes are removed too, so their removals must not wait for this one.
         let is_lost =
             |other: NodeId| other != self.cluster.node && self.cluster.peers.outage(other).is_some();

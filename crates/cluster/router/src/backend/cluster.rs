@@ -29,7 +29,12 @@ pub trait ClusterBackend: Send + Sync + 'static {
     /// Nodes are given by their names, as in the following methods.
     fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>>;
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>>;
-    fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>>;
+    fn remove_node<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        node: &'a str,
+        keeps_quorums: bool,
+    ) -> BoxFuture<'a, Result<()>>;
     /// A clause for each quorum that a change would lower, and for whatever else it would destroy. Changes nothing.
     fn preview_shrink(&self, change: Shrink<String>) -> BoxFuture<'_, Result<Vec<String>>>;
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>>;
@@ -118,9 +123,17 @@ impl ClusterBackend for Router {
         })
     }
 
-    fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>> {
+    fn remove_node<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        node: &'a str,
+        keeps_quorums: bool,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            self.controller.nodes.remove_node(cx, self.cluster.roster.node_named(node).await?).await
+            self.controller
+                .nodes
+                .remove_node(cx, self.cluster.roster.node_named(node).await?, keeps_quorums)
+                .await
         })
     }
 

@@ -100,7 +100,7 @@ impl Router {
     /// node; and with `ConflictingOperationInProgress` (117) until another node has taken over its vote in the
     /// catalog.
     pub fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: NodeId) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.nodes.remove_node(cx, node))
+        Box::pin(self.controller.nodes.remove_node(cx, node, false))
     }
 
     /// The progress of a node's removal. Fails with `NodeNotFound` if the node never existed.

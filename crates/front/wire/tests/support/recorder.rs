@@ -569,7 +569,12 @@ impl ClusterBackend for Recorder {
         )
     }
 
-    fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>> {
+    fn remove_node<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        node: &'a str,
+        _: bool,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move { self.record(cx, format!("remove {node}")) })
     }
 

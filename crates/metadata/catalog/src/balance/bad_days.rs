@@ -51,7 +51,7 @@ fn a_leaving_replica_stays_if_the_quorum_needs_it() {
         cancels_seen: 0,
     });
     cluster.run(&Command::MarkDead { node: NodeId(3) });
-    cluster.run(&Command::RemoveNode { node: NodeId(3) });
+    cluster.run(&Command::RemoveNode { node: NodeId(3), keeps_quorums: false });
     super::repairs(&cluster.catalog).iter().for_each(|repair| cluster.carry_out(&repair.action));
     assert_eq!((groups(&cluster), cluster.catalog.cancels(ShardId(100))), (vec![ids(&[4, 2, 1])], 1));
 }

@@ -342,7 +342,7 @@ fn a_cluster_with_fewer_nodes_than_the_factor_may_shrink() {
     cluster.run(&Command::DrainNode { node: NodeId(1) });
     cluster.converge(5, |_, _, _, _| {});
     assert_eq!(placed_on(&cluster, 100), [2]);
-    cluster.run(&Command::RemoveNode { node: NodeId(1) });
+    cluster.run(&Command::RemoveNode { node: NodeId(1), keeps_quorums: false });
 }
 
 #[test]
@@ -374,7 +374,7 @@ fn a_drain_can_be_cancelled() {
 #[test]
 fn an_empty_node_can_be_removed_and_its_name_can_be_used_again() {
     let mut cluster = grown(2);
-    let (node, remove) = (NodeId(1), Command::RemoveNode { node: NodeId(1) });
+    let (node, remove) = (NodeId(1), Command::RemoveNode { node: NodeId(1), keeps_quorums: false });
     let refusal = cluster.refusal(&remove);
     assert_eq!(
         (refusal.code, refusal.message.as_str()),
@@ -397,24 +397,24 @@ fn an_empty_node_can_be_removed_and_its_name_can_be_used_again() {
 fn a_dead_node_can_be_removed_unless_it_has_the_only_replica_of_a_shard() {
     let mut cluster = grown(2);
     cluster.run(&Command::MarkDead { node: NodeId(1) });
-    cluster.run(&Command::RemoveNode { node: NodeId(1) });
+    cluster.run(&Command::RemoveNode { node: NodeId(1), keeps_quorums: false });
     assert_eq!(placed_on(&cluster, 100), [4, 2, 3]);
     let mut cluster = Cluster::new(1, &[None; 2]).with_shards(&[nodes(&[1])]);
     cluster.run(&Command::MarkDead { node: NodeId(1) });
-    let refusal = cluster.refusal(&Command::RemoveNode { node: NodeId(1) });
+    let refusal = cluster.refusal(&Command::RemoveNode { node: NodeId(1), keeps_quorums: false });
     assert_eq!(refusal.message, "the only replica of shard s100 of shop.things1 is on n1");
     // A replica that replaces the only one is empty, and cannot get the data without it.
     let (shard, cancels_seen) = (ShardId(100), 0);
     cluster.run(&Command::MoveReplica { shard, from: NodeId(1), to: NodeId(2), cancels_seen });
     assert_eq!(placed_on(&cluster, 100), [2]);
-    assert_eq!(cluster.refusal(&Command::RemoveNode { node: NodeId(1) }), refusal);
+    assert_eq!(cluster.refusal(&Command::RemoveNode { node: NodeId(1), keeps_quorums: false }), refusal);
     // The same holds for a leaving replica that was never complete.
     let mut cluster = Cluster::new(1, &[None; 2]).with_shards(&[nodes(&[1])]);
     let replica = cluster.shards()[0].replicas[0].replica;
     cluster.run(&Command::MoveReplica { shard, from: NodeId(1), to: NodeId(2), cancels_seen });
     cluster.run(&Command::CancelMove { shard, replica, cancels_seen });
     cluster.run(&Command::MarkDead { node: NodeId(1) });
-    assert_eq!(cluster.refusal(&Command::RemoveNode { node: NodeId(1) }), refusal);
+    assert_eq!(cluster.refusal(&Command::RemoveNode { node: NodeId(1), keeps_quorums: false }), refusal);
 }
 
 #[test]

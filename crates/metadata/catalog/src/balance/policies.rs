@@ -116,7 +116,7 @@ fn no_replica_leaves_its_only_area() {
             .iter()
             .all(|action| action.command(&cluster.catalog).is_none())
     );
-    cluster.run(&Command::RemoveNode { node: NodeId(3) });
+    cluster.run(&Command::RemoveNode { node: NodeId(3), keeps_quorums: false });
     let of_other = policy(None, Some("ap"), None).change(Some("other")).expect("encodes");
     cluster.run(&Command::ChangeSettings { changes: vec![of_other] });
     cluster.run(&Command::OpenArchive { database: "other".to_owned() });

@@ -351,7 +351,7 @@ proptest! {
         let rounds = converge(&mut cluster);
         prop_assert_eq!(cluster.catalog.replicas_on(node).count(), 0);
         prop_assert!(is_near(moves(&rounds), held, nodes), "{} for {held}", moves(&rounds));
-        cluster.run(&Command::RemoveNode { node });
+        cluster.run(&Command::RemoveNode { node, keeps_quorums: false });
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(super) fn evaluate_nodes(catalog: &Catalog, batch: &mut KvBatch, command: &C
         Command::CancelDrain { node } => change_node(catalog, batch, *node, |node| {
             node.state = NodeState::InUse;
         })?,
-        Command::RemoveNode { node } => remove_node(catalog, batch, *node)?,
+        Command::RemoveNode { node, keeps_quorums } => remove_node(catalog, batch, *node, *keeps_quorums)?,
         Command::MarkDead { node } => change_node(catalog, batch, *node, |node| node.dead = true)?,
         Command::MarkAlive { node } => change_node(catalog, batch, *node, |node| node.dead = false)?,
         Command::MarkSpace { node, lacks_space } => {
@@ -181,7 +181,7 @@ pub(super) fn check_stays_in_areas(
     }
 }
 
-fn remove_node(catalog: &Catalog, batch: &mut KvBatch, node: NodeId) -> Result<()> {
+fn remove_node(catalog: &Catalog, batch: &mut KvBatch, node: NodeId, keeps_quorums: bool) -> Result<()> {
     if catalog.nodes.get(&node).is_some_and(|record| record.state == NodeState::Removed) {
         return Ok(());
     }
@@ -204,6 +204,12 @@ fn remove_node(catalog: &Catalog, batch: &mut KvBatch, node: NodeId) -> Result<(
             record.facts.name
         );
         return Err(illegal(message));
+    }
+    if keeps_quorums && let Some(harm) = catalog.lowered_quorums(&[node], None).first() {
+        return Err(illegal(format!(
+            "{0} was not removed, because after this change, {harm}. `psdb node remove {0} --yes` does it all the same",
+            record.facts.name
+        )));
     }
     let mut counters = catalog.counters;
     put_node(batch, &NodeRecord { state: NodeState::Removed, ..record.clone() });

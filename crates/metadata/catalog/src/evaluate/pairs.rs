@@ -69,7 +69,7 @@ mod tests {
             assert!(!follow(&mut catalog, shard, 3, false));
         }
         assert!(!catalog.pairs().exist());
-        run(&mut catalog, &Command::RemoveNode { node: NodeId(2) }).expect("removed");
+        run(&mut catalog, &Command::RemoveNode { node: NodeId(2), keeps_quorums: false }).expect("removed");
         for shard in groups {
             assert!(follow(&mut catalog, shard, 3, false), "before the group shrinks");
             run(&mut catalog, &Command::SetPaired { shard, is_paired: false }).expect("a late duplicate");
@@ -100,10 +100,29 @@ mod tests {
     }
 
     #[test]
+    fn a_removal_that_keeps_quorums_is_judged_after_the_removals_before_it() {
+        let mut catalog = founded_by(SUPPORTED);
+        (2..=4).for_each(|node| join(&mut catalog, &format!("n{node}")));
+        create_shard(&mut catalog);
+        for node in [3, 4].map(NodeId) {
+            run(&mut catalog, &Command::MarkDead { node }).expect("marked");
+            assert!(catalog.lowered_quorums(&[node], None).is_empty());
+        }
+        let removal = |node, keeps_quorums| Command::RemoveNode { node: NodeId(node), keeps_quorums };
+        run(&mut catalog, &removal(4, true)).expect("harmless");
+        let refusal = run(&mut catalog, &removal(3, true)).map(drop).expect_err("harmful");
+        assert!(refusal.message.contains("one of their 3 voters"), "{refusal}");
+        run(&mut catalog, &removal(3, false)).expect("agreed");
+        run(&mut catalog, &removal(3, true)).expect("a repetition");
+    }
+
+    #[test]
     fn a_new_shard_is_paired_even_beside_a_dead_node_until_an_operator_gives_that_up() {
         let lower_factor = Command::SetReplicationFactor { factor: 1, changes_seen: 0 };
         let node = NodeId(1);
-        for decision in [Command::RemoveNode { node }, Command::DrainNode { node }, lower_factor] {
+        for decision in
+            [Command::RemoveNode { node, keeps_quorums: false }, Command::DrainNode { node }, lower_factor]
+        {
             let mut catalog = founded_by(SUPPORTED);
             join(&mut catalog, "n2");
             run(&mut catalog, &Command::MarkDead { node }).expect("marked");

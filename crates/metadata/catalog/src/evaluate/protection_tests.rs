@@ -68,7 +68,7 @@ proptest! {
             let outcome = match action {
                 0 => join(catalog, node(&format!("n{id}"), used, waived)),
                 1 => restart(catalog, id, used, waived),
-                _ => run(catalog, &Command::RemoveNode { node: NodeId(id) }).map(drop),
+                _ => run(catalog, &Command::RemoveNode { node: NodeId(id), keeps_quorums: false }).map(drop),
             };
             if outcome.is_err_and(|error| error.code == Code::INVALID_OPTIONS) {
                 prop_assert!(was_bound && state == 0);

@@ -570,7 +570,9 @@ fn a_node_that_rejoins_without_its_data_has_no_replicas_of_replaced_shards() {
 
 /// Removes a dead node from the cluster. Its replicas have not left their groups yet.
 fn remove_dead_node(catalog: &mut Catalog) {
-    for command in [Command::MarkDead { node: NodeId(3) }, Command::RemoveNode { node: NodeId(3) }] {
+    for command in
+        [Command::MarkDead { node: NodeId(3) }, Command::RemoveNode { node: NodeId(3), keeps_quorums: false }]
+    {
         run(catalog, &command).expect("removed");
     }
     assert_eq!(nodes_of(record(catalog).shard_map.shards[0].leaving.iter()), [3]);

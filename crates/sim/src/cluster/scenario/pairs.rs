@@ -80,7 +80,7 @@ async fn mark_dead(fixture: &Fixture, node: NodeId) -> Outcome {
 async fn remove(fixture: &Fixture, node: NodeId, through: NodeId) -> Outcome {
     let (cx, name) = (OperationContext::default(), boot::facts(node.get()).name);
     fixture
-        .call(through, |router| async move { ClusterBackend::remove_node(&*router, &cx, &name).await })
+        .call(through, |router| async move { ClusterBackend::remove_node(&*router, &cx, &name, false).await })
         .await?;
     fixture.world.remove_member(node);
     Ok(())

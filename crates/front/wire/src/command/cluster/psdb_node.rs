@@ -26,13 +26,15 @@ const FIELDS: &[Field] = &[
     field("force", Accepts::Bool),
     field("invite", Accepts::Integer),
     field("keepAddress", Accepts::Bool),
+    field("keepQuorums", Accepts::Bool),
     field("progress", Accepts::String),
     field("remove", Accepts::StringOrArray),
     field("replaceAuthority", Accepts::Bool),
 ];
 
 /// Each option with its action.
-const OPTIONS: [(&str, &str); 2] = [("expireAfterSeconds", "invite"), ("force", "replaceAuthority")];
+const OPTIONS: [(&str, &str); 3] =
+    [("expireAfterSeconds", "invite"), ("force", "replaceAuthority"), ("keepQuorums", "remove")];
 
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
@@ -76,7 +78,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             "remove" if listed.is_some() => return Err(Error::bad_value("psdbNode: remove takes one node at a time")),
             "cancelDrain" => backend.cancel_drain(node).await?,
             "remove" => {
-                backend.remove_node(&call.context, node).await?;
+                backend.remove_node(&call.context, node, call.fields.bool("keepQuorums") == Some(true)).await?;
                 return Ok(Reply::new().ok());
             }
             "keepAddress" => return keep_address(call),

@@ -153,12 +153,17 @@ fn a_witness_in_use_votes_in_the_catalog_without_labels() {
 fn a_node_that_is_given_up_leaves_one_copy_until_another_joins() {
     let (mut cluster, node) = (layout(3, &["", "", "!"], 4), NodeId(2));
     assert_eq!(repaired(&mut cluster, |_| Command::MarkDead { node }), "12+3");
-    assert_eq!(repaired(&mut cluster, |_| Command::RemoveNode { node }), "1");
+    assert_eq!(repaired(&mut cluster, |_| Command::RemoveNode { node, keeps_quorums: false }), "1");
     assert_eq!(repaired(&mut cluster, |cluster| join(cluster, "")), "14+3");
     let node = NodeId(3);
-    assert!(cluster.refusal(&Command::RemoveNode { node }).message.contains("drain it first"));
+    assert!(
+        cluster
+            .refusal(&Command::RemoveNode { node, keeps_quorums: false })
+            .message
+            .contains("drain it first")
+    );
     assert_eq!(repaired(&mut cluster, |_| Command::DrainNode { node }), "14");
-    cluster.run(&Command::RemoveNode { node });
+    cluster.run(&Command::RemoveNode { node, keeps_quorums: false });
 }
 
 #[test]

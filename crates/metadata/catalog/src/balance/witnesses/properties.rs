@@ -143,7 +143,7 @@ impl World {
             2 => Command::MarkDead { node },
             3 => Command::DrainNode { node },
             4 => Command::CancelDrain { node },
-            5 if works_without(node) => Command::RemoveNode { node },
+            5 if works_without(node) => Command::RemoveNode { node, keeps_quorums: false },
             6 => Command::MoveReplica { shard, from: placed.replicas[0].node, to: node, cancels_seen },
             7 => Command::CancelMove { shard, replica: member.replica, cancels_seen },
             8 if works_without(member.node) && placed.witness == Some(member) => {
