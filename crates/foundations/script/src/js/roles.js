@@ -2,7 +2,7 @@
 
 import { bridge, fail } from "./host.js";
 import { keepLastMatch } from "./legacy.js";
-import { beginCall, defineScope, guard, guardBuiltIns } from "./state.js";
+import { beginCall, defineScope, given, guard, guardBuiltIns } from "./state.js";
 
 /** The kinds of entries in `document::pipeline::accumulator::scripted`. The remaining kind is a state. */
 const START = 0;
@@ -53,6 +53,7 @@ const roles = {
   function: (body) => body,
 
   where(condition) {
+    given.add("fullObject").add("obj");
     globalThis.fullObject = true;
     return (values) => !!condition.call((globalThis.obj = values[0]));
   },
@@ -65,6 +66,7 @@ const roles = {
       // The script may change its objects afterwards.
       emitted.push(typeof key === "object" || typeof value === "object" ? stored(pair) : pair);
     }
+    given.add("emit");
     guard("the built-in 'emit'", emit);
     return (values) => {
       globalThis.emit = emit;
