@@ -27,7 +27,7 @@ async function start(name) {
 }
 
 async function withClient(hosts, work) {
-  const client = await MongoClient.connect(`mongodb://${hosts.join(',')}/shop`, { localThresholdMS: 10_000 });
+  const client = await MongoClient.connect(`mongodb://${hosts.join(',')}/shop`, { localThresholdMS: 10_000, monitorCommands: true });
   return work(client).finally(() => client.close());
 }
 
@@ -55,10 +55,13 @@ test('a client of one node may skip transaction numbers', async () => {
   const [address] = addresses;
   await withClient([address, address.replace('127.0.0.1', 'localhost')], (client) => client.withSession(async (session) => {
     const counters = client.db().collection('counters');
+    let retries = 0;
+    client.on('commandFailed', () => retries++);
     for (let n = 0; n < 10; n++) {
       await counters.updateOne({ _id: 1 }, { $inc: { n: 1 } }, { session, upsert: true });
       await session.withTransaction(async () => {});
     }
     assert.deepEqual(await counters.findOne(), { _id: 1, n: 10 });
+    assert.equal(retries, 9);
   }));
 });

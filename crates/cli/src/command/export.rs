@@ -50,7 +50,7 @@ pub(super) struct Arguments {
     /// $TMPDIR until the last document is read].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     columns: Vec<String>,
-    /// CSV: write no apostrophe before text that a spreadsheet would run as a formula, such as =1+1.
+    /// CSV: write no apostrophe before text that a spreadsheet would run as a formula, such as =1+1, and no zero after 1.125.
     #[arg(long)]
     verbatim: bool,
 }
