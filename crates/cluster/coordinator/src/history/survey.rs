@@ -88,6 +88,8 @@ pub(super) struct Survey {
     pub(super) may_copy: bool,
     /// Whether [`LOOP_UPDATES_MIN`] of them are an `updateMany` with one shape.
     pub(super) is_loop: bool,
+    /// Whether one of them is a bulk write with updates. Its shape shows only the first.
+    pub(super) has_bulk: bool,
     /// How many have each shape, by its hash.
     pub(super) shapes: BTreeMap<u64, usize>,
     /// The collections whose writes cannot be undone one by one.
@@ -207,6 +209,7 @@ impl Survey {
                 .or_default();
             *count += 1;
             self.is_loop |= *count >= LOOP_UPDATES_MIN && shape.starts_with("updateMany");
+            self.has_bulk |= shape == "bulkWrite" || shape.starts_with("update") && !shape.ends_with(')');
             self.definers.remove(&stamp.statement);
             self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
             self.add_match(stamp.statement, selection);

@@ -35,20 +35,24 @@ pub(super) enum Mode {
 enum Phase {
     Groups,
     GroupsThatRemove,
-    /// Of documents, and of fields that may be copies.
+    /// Of documents, and of fields and values that may be copies.
     Removals,
 }
 
 impl Phase {
-    fn of(step: &Step, groups: &Groups, goal: &Goal) -> Option<Phase> {
-        let only_removes = || match step.remedy {
+    fn of(step: &Step, groups: &Groups, (goal, may_move): (&Goal, bool)) -> Option<Phase> {
+        let may_remove_copy = || match step.remedy {
             Remedy::Remove(_) => true,
             Remedy::Insert(_) => false,
-            Remedy::Revert(_) => goal.may_have_copied() && step.balance().only_adds(),
+            Remedy::Revert(_) if !goal.may_have_copied() => false,
+            Remedy::Revert(_) => {
+                let balance = step.balance();
+                balance.only_adds() || may_move && balance.gained().any(|scalar| !scalar.is_common)
+            }
         };
         match groups.slot(step.ordinal) {
             Some(slot) => Some(if slot.removes { Phase::GroupsThatRemove } else { Phase::Groups }),
-            None => only_removes().then_some(Phase::Removals),
+            None => may_remove_copy().then_some(Phase::Removals),
         }
     }
 }
@@ -68,6 +72,8 @@ struct PlanApplier<'a> {
     history: &'a History,
     cx: &'a OperationContext,
     goal: &'a Goal,
+    /// See [`super::rulings::Rulings::may_move`].
+    may_move: bool,
     mode: Mode,
     report: &'a mut Report,
     /// By their phases, groups and documents.
@@ -95,6 +101,7 @@ impl History {
             history: self,
             cx,
             goal,
+            may_move: plan.rulings.may_move,
             mode,
             report,
             deferred,
@@ -149,7 +156,7 @@ impl PlanApplier<'_> {
             self.report.already_undone +=
                 u64::from(decision.outcome.remedy.is_none() && decision.outcome.was_undone);
             let Some(step) = decision.into_step() else { continue };
-            if let Some(phase) = Phase::of(&step, &plan.groups, self.goal)
+            if let Some(phase) = Phase::of(&step, &plan.groups, (self.goal, self.may_move))
                 .filter(|phase| *phase != Phase::Removals || self.goal.restores())
             {
                 let group = plan.groups.slot(step.ordinal).map_or(step.ordinal, |slot| slot.group);
@@ -172,12 +179,12 @@ impl PlanApplier<'_> {
             (self.deferred.next()?, |step: &Step| groups.slot(step.ordinal).map(|slot| slot.group));
         while let Some(phase) = next
             .as_ref()
-            .and_then(|next| Phase::of(&next.value, groups, self.goal))
+            .and_then(|next| Phase::of(&next.value, groups, (self.goal, self.may_move)))
             .filter(|phase| *phase != Phase::Removals)
         {
             let (mut pack, mut last) = (Pack::new(self.history, self.cx, groups), None);
             while let Some(step) = next.take_if(|next| {
-                Phase::of(&next.value, groups, self.goal) == Some(phase)
+                Phase::of(&next.value, groups, (self.goal, self.may_move)) == Some(phase)
                     && (!pack.is_full() || group(&next.value) == last)
             }) {
                 last = group(&step.value);
@@ -216,7 +223,7 @@ impl PlanApplier<'_> {
             Remedy::Remove(_) => self.report.withholds,
             _ => {
                 !self.stranded.is_empty()
-                    && (self.goal.rulings.may_move
+                    && (self.may_move
                         || step.balance().gained().any(|scalar| self.stranded.has(scalar, true)))
             }
         };

@@ -51,6 +51,8 @@ pub(in crate::history) struct Goal {
     pub(super) size: Size,
     statement_count: u64,
     is_loop: bool,
+    /// Whether only the events can tell if the statements have made different kinds of changes.
+    pub(super) has_bulk: bool,
     /// The transactions that have written to a collection that goes as a whole.
     pub(super) leaving_units: BTreeSet<UnitId>,
     /// What is known before the first document.
@@ -102,6 +104,7 @@ impl Goal {
             size: Size { documents: counts.total(), document_bytes, bytes: 0 },
             statement_count: survey.tallies.count,
             is_loop: survey.is_loop,
+            has_bulk: survey.has_bulk && survey.may_copy,
             leaving_units,
             rulings,
         }

@@ -2,7 +2,7 @@
 //!
 //! Always holds: the plan has read all that it needs before it gives its first step. So nothing that the undo writes can take that away.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use base::{Author, CollectionId, EventPosition, Reservation, Result, Timestamp};
@@ -83,6 +83,7 @@ impl History {
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         memory.set(size_of_val(&touched.0[..]))?;
         let (mut has_units, mut may_conflict) = (false, false);
+        let (mut rulings, mut first_kind) = (goal.rulings.clone(), None);
         while let Some(events) = reader.next(cx).await? {
             for past in events {
                 let source = goal.source(&past);
@@ -98,6 +99,10 @@ impl History {
                 }
                 key.extend(past.logged.position.to_bytes());
                 let mut event = past.logged.event;
+                if is_chosen && goal.has_bulk && !rulings.may_move {
+                    let kind = (past.collection.id, fields_of(&event));
+                    rulings.may_move = *first_kind.get_or_insert_with(|| kind.clone()) != kind;
+                }
                 // Only conflicts show their authors.
                 event
                     .stamp
@@ -120,7 +125,7 @@ impl History {
             passed: 0,
             has_units,
             may_conflict,
-            rulings: goal.rulings.clone(),
+            rulings,
             found: Findings::default(),
             groups: Groups::default(),
             unchecked: 0,
@@ -184,6 +189,11 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// The paths that an update has changed.
+fn fields_of(event: &Event) -> BTreeSet<String> {
+    event.edits().into_iter().flatten().map(|edit| edit.path).collect()
 }
 
 /// One document. Under a shard key of its own, several may have the same `_id`.

@@ -61,7 +61,7 @@ impl History {
                 decision.outcome.units.iter().for_each(|unit| groups.add_to_unit(document, *unit));
                 if let Some(step) = decision.into_step() {
                     groups.removed.extend(matches!(step.remedy, Remedy::Remove(_)).then_some(document));
-                    if groups_exchanges(goal) && goal.rulings.may_move {
+                    if groups_exchanges(goal) && plan.rulings.may_move {
                         // Nothing tells from which document a value was computed.
                         groups.unite(*first.get_or_insert(document), document);
                     } else if groups_exchanges(goal) {

@@ -45,7 +45,9 @@ pub(in crate::history) struct Vicinity {
 /// How much a loss withholds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Weight {
-    /// It counts only if the statements have written the same value.
+    /// It counts only if the statements have written the same text.
+    IfText,
+    /// The same for a text or a number.
     IfCopied,
     /// It may be the source of whatever a client has computed.
     Source,
@@ -70,19 +72,16 @@ impl Vicinity {
         past @ PastEvent { collection, logged }: &PastEvent,
         is_removal: bool,
     ) -> Option<Weight> {
-        let stamp = logged.event.stamp.as_ref();
-        let (is_own, is_later) = (self.has_author(stamp), logged.position.time >= self.first);
-        let is_beside = self.has_database(collection);
-        let has_user =
-            stamp.is_some_and(|own| self.authors.iter().any(|(user, _)| user == own.author.user()));
+        let is_own = self.has_author(logged.event.stamp.as_ref());
+        let is_later = logged.position.time >= self.first;
+        let deletes_beside = logged.event.change == Change::Delete && self.has_database(collection);
         match () {
             () if is_undo(past) || self.leaving.contains(&collection.id) => None,
             () if is_own && is_removal => Some(Weight::Own),
-            () if !self.may_copy => {
-                (is_later && is_beside && logged.event.change == Change::Delete).then_some(Weight::IfCopied)
-            }
-            () if is_later && (is_own || is_removal && (is_beside || has_user)) => Some(Weight::Source),
-            () => (is_later || is_own).then_some(Weight::IfCopied),
+            () if !self.may_copy => (is_later && deletes_beside).then_some(Weight::IfText),
+            () if !is_later => (is_own || deletes_beside).then_some(Weight::IfText),
+            () if is_own || is_removal => Some(Weight::Source),
+            () => Some(Weight::IfCopied),
         }
     }
 }
@@ -142,15 +141,18 @@ impl History {
         // Outlines are cheap, and tell which collections must be read: first those of the authors, then those of anybody.
         let only_author = vicinity.authors.first().filter(|_| vicinity.authors.len() == 1).cloned();
         let (mut suspects, mut losses, mut from) = (BTreeSet::new(), BTreeMap::new(), vicinity.first);
-        for (since, author, is_anybody) in
-            [(vicinity.since, only_author, false), (vicinity.first, None, true)]
-        {
+        let passes = [
+            Some(((vicinity.since, now), only_author, false)),
+            vicinity.may_copy.then_some(((vicinity.since, vicinity.first), None, true)),
+            Some(((vicinity.first, now), None, !vicinity.may_copy)),
+        ];
+        for (period, author, is_beside) in passes.into_iter().flatten() {
             let (user, application) = author.unzip();
-            let databases = (is_anybody && !vicinity.may_copy).then(|| vicinity.databases.clone());
+            let databases = is_beside.then(|| vicinity.databases.clone());
             let read =
                 HistoryRead::Outlines(Selection { user, application, until: now, ..Selection::default() });
             let mut reader =
-                self.changes.read_past((since, now), read, move |Watched { namespace, .. }: &Watched| {
+                self.changes.read_past(period, read, move |Watched { namespace, .. }: &Watched| {
                     !namespace.is_temporary()
                         && databases.as_ref().is_none_or(|all| all.contains(&namespace.database))
                 });
@@ -200,7 +202,7 @@ impl History {
             // The conflicts must not tell the values of a collection that the client may not see.
             let value = value.filter(|_| chooser.sight.may_see(&loss.collection.namespace));
             let is_copied = value.is_some_and(|value| search.is_copied(vicinity, value, loss));
-            if loss.is_back || loss.weight == Weight::IfCopied && !is_copied {
+            if loss.is_back || loss.weight < Weight::Source && !is_copied {
                 continue;
             }
             missing.cause.get_or_insert_with(|| {
@@ -261,15 +263,20 @@ impl Search {
             let Some(weight) = vicinity.weight(past, is_removal) else { continue };
             let loss =
                 Loss { collection: Arc::clone(collection), statement, weight, is_removal, is_back: false };
-            // The lighter losses leave room for the removals of the authors, whose values matter most.
-            let is_full = self.lost_count >= REMEMBERED_MAX / if weight == Weight::Own { 1 } else { 2 };
+            // The lighter losses leave room for the heavier ones, whose values matter more.
+            let room = match weight {
+                Weight::IfText => REMEMBERED_MAX / 4,
+                Weight::IfCopied | Weight::Source => REMEMBERED_MAX / 2,
+                Weight::Own => REMEMBERED_MAX,
+            };
+            let is_full = self.lost_count >= room;
             if act.lacks_past() {
                 found.push((None, loss));
                 continue;
             }
             for scalar in Balance::of([act]).lost().filter(|scalar| is_removal || !scalar.is_common) {
                 let may_count = weight > Weight::IfCopied
-                    || logged.position.time < vicinity.last
+                    || logged.position.time < vicinity.last && (weight > Weight::IfText || !scalar.is_number)
                     || self.is_copied(vicinity, (place, scalar), &loss);
                 if may_count && change.has_lost(scalar) && !is_new(Some(scalar)) {
                     found.push(((!is_full).then_some(scalar), loss.clone()));
@@ -302,17 +309,13 @@ impl Search {
         }
     }
 
-    /// Whether the statements have written a lost value elsewhere. Changing numbers, and a constant such as a status, agree by chance.
+    /// Whether the statements have written a lost value elsewhere. A constant such as a status agrees by chance.
     fn is_copied(&self, vicinity: &Vicinity, (place, scalar): (Place, Scalar), loss: &Loss) -> bool {
         let Some(count) = self.copies.get(&scalar) else { return false };
         let is_elsewhere = loss.is_removal && !vicinity.written.contains(&place.0);
         !self.written.contains(&(place, Some(scalar)))
             && match scalar.is_number {
-                true => {
-                    *count <= COPIES_MAX
-                        && loss.is_removal
-                        && (vicinity.may_copy || loss.weight == Weight::Own)
-                }
+                true => *count <= COPIES_MAX && loss.weight > Weight::IfText,
                 false => *count <= COPIES_MAX || is_elsewhere,
             }
     }
