@@ -4,10 +4,10 @@
 //! the damaged replica is set aside, and the catalog places a new one on this node. The leader sends it a snapshot and
 //! then gives it the vote, as after a move. If a majority is only missing because nodes are down, the repair waits.
 //!
-//! A diverged replica is never replaced or removed. It stays stopped until all groups can do without this node. The node then ends with the
-//! replica's fault, after which the server sets the whole data directory aside and reports it.
+//! A diverged replica is never replaced or removed. It is set aside at once, and stays until all groups can do without this node. The node then
+//! ends with the replica's fault, after which the server sets the whole data directory aside and reports it.
 //!
-//! Always holds: a replica is set aside only while its group has a majority without it. Its data is removed only when
+//! Always holds: any other replica is set aside only while its group has a majority without it. Its data is removed only when
 //! its successor has all of the shard, or when the current catalog needs no replica of the shard here. A witness counts for
 //! the majority, but the leader must be a copy.
 
@@ -103,6 +103,12 @@ impl Repair {
     }
 
     async fn repair(&self, damaged: &[Damage], obstacles: &mut Obstacles) -> Result<()> {
+        // A restart would open a diverged replica again, and a snapshot could then replace it.
+        let diverged = damaged.iter().filter(|damage| damage.has_diverged() && !damage.is_set_aside);
+        let diverged = Vec::from_iter(diverged.map(|damage| damage.name.replica));
+        if !diverged.is_empty() {
+            self.cluster.host.set_aside(&diverged).await?;
+        }
         let current = timeout(ANSWER_TIMEOUT, self.cluster.catalog.now()).await.ok().and_then(Result::ok);
         let is_current = current.is_some();
         let catalog = current.unwrap_or_else(|| self.cluster.catalog.copy());

@@ -232,7 +232,7 @@ async fn a_diverged_copy_waits_over_a_restart_until_the_cluster_can_do_without_i
     cluster.kill(3);
     node.host().shard(cluster.shard(2)).expect("it runs").report(divergence("it differs"));
     node.host().drop_replica(cluster.shard(2)).await.expect("it is kept");
-    node.host().set_aside(&[old]).await.expect("recorded");
+    sleep(Duration::from_secs(1)).await;
     cluster.kill(2);
     cluster.start_node(2).await;
     sleep(PATIENCE).await;
