@@ -188,6 +188,12 @@ def test_a_delete_that_has_found_nothing_is_a_later_write(db, other):
     assert (undo(db.client, 1, force=True, **choice)["outcome"], db.a.count_documents({})) == ("all", 5)
 
 
+def test_a_delete_with_a_condition_that_has_found_nothing_is_no_later_write(db, other):
+    choice = chosen(db, lambda db: db.a.delete_many({}))
+    assert other.a.delete_one({"_id": 1, "status": "expired"}).deleted_count == 0
+    assert (undo(db.client, 1, **choice)["outcome"], db.a.count_documents({})) == ("all", 4)
+
+
 def test_writes_that_change_nothing_stay_if_they_arrive_during_the_undo(db, other):
     db.b.insert_one({"_id": 0, "price": 2})
     db.c.insert_many({"_id": n, "price": 2} for n in range(4))

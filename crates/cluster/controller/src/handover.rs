@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, Error, Interrupt, Result};
 use catalog::Command;
 use catalog::watermarks::{Handover, RECORDS_MAX};
@@ -44,6 +45,12 @@ async fn report(cluster: &Arc<Cluster>, replica: &ShardHandle, handover: Handove
     let sessions = offload::run(|task| cluster.spawner.spawn_query(task), Interrupt::new(), scan).await;
     let sessions =
         sessions.ok_or_else(|| Error::new(Code::INTERNAL_ERROR, "the scan of sessions has failed"))??;
+    if sessions.len() >= Handover::PAGE_SESSIONS && !cluster.catalog.has(Feature::PagedHandovers) {
+        return Err(Error::new(
+            Code::STALE_CONFIG,
+            "the catalog would take the first page for the whole report",
+        ));
+    }
     for start in (0..=sessions.len()).step_by(Handover::PAGE_SESSIONS) {
         let sessions = sessions.iter().skip(start).take(Handover::PAGE_SESSIONS).copied().collect();
         cluster.catalog.change(Command::HandOverSessions { handover: handover.clone(), sessions }).await?;

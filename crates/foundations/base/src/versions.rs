@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(27));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(28));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,6 +190,10 @@ pub enum Feature {
     MigrationTargets,
     /// The catalog records that the cluster requires access control or encryption.
     ClusterProtection,
+    /// A shard reports its sessions to the catalog in several pages.
+    PagedHandovers,
+    /// The history has the deletes that have found no document.
+    MissedDeletes,
 }
 
 impl Feature {
@@ -263,6 +267,7 @@ impl Feature {
             | Feature::RetriesAcrossRenames
             | Feature::MigrationTargets
             | Feature::ClusterProtection => 27,
+            Feature::PagedHandovers | Feature::MissedDeletes => 28,
         })
     }
 }

@@ -534,19 +534,18 @@ impl Writer<'_> {
     }
 
     /// Lets the history know the `_id` for which a delete has found nothing. A transaction has no document here to commit that with.
+    /// A filter with further conditions might not have matched the document either.
     fn note_missed_delete(&self, scratch: &mut Scratch<'_>, filter: &Filter) {
         let conditions = match filter.root() {
             Node::And(all) => &all[..],
             only => std::slice::from_ref(only),
         };
-        let id = conditions.iter().find_map(|condition| match condition {
-            Node::Field { path, predicate: Predicate::Eq(id) } if path.to_string() == "_id" => Some(id),
-            _ => None,
-        });
         if scratch.events.are_undoable(self.maintainer.state)
-            && self.cx.cluster_version.has(Feature::UnchangedWrites)
+            && self.cx.cluster_version.has(Feature::MissedDeletes)
             && !self.moves_documents
-            && let Some(key) = id.and_then(|id| DocBuf::encode(&bson::doc! { "_id": id.clone() }).ok())
+            && let [Node::Field { path, predicate: Predicate::Eq(id) }] = conditions
+            && path.to_string() == "_id"
+            && let Ok(key) = DocBuf::encode(&bson::doc! { "_id": id.clone() })
         {
             scratch.events.missed_delete(key);
         }

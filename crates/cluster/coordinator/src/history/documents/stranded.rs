@@ -11,7 +11,7 @@ const STRANDED_MAX: usize = 1_000_000;
 /// A value that more fields have received is a constant of the statements, such as a status.
 pub(super) const COPIES_MAX: usize = 3;
 
-/// See the module's comment.
+/// The missing values, or what is known of them.
 #[derive(Clone, Default)]
 pub(super) struct Stranded {
     /// Whether data is gone from which a client may have computed any value that it has written.
