@@ -29,7 +29,7 @@ function Change({ change: { words, needs, inputs, dryRun, perform, ...shown }, n
       reload();
       throw new Error("Nothing was changed. Accept the warning, and repeat this.");
     }
-    await perform();
+    await perform(harms.length > 0);
   }
   const isHarmful = harms.length > 0;
   const command = commandLine("psdb", ...words, ...(isHarmful ? ["--yes"] : []));
@@ -55,6 +55,7 @@ function Change({ change: { words, needs, inputs, dryRun, perform, ...shown }, n
 /**
  * Offers changes `{verb, about, words, needs, perform, inputs, dryRun}`. `words` are the arguments of `psdb`, and `needs` is
  * an action on `namespace`, or on the cluster if there is none. `dryRun` is the command whose dry run lists the harms.
+ * `perform` is told whether the user has accepted any.
  */
 function ChangeDialog({ title, namespace, changes, onClose }) {
   const [verb, setVerb] = useState(changes[0].verb);
@@ -92,7 +93,7 @@ const remove = (name) => ({
   words: ["node", "remove", name],
   needs: "removeShard",
   dryRun: { psdbNode: 1, remove: name },
-  perform: () => admin({ psdbNode: 1, remove: name }),
+  perform: (acceptsHarm) => admin({ psdbNode: 1, remove: name, keepQuorums: !acceptsHarm }),
 });
 
 function nodeChanges({ name, dead, draining, replicas, witnesses }) {

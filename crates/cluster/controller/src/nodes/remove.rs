@@ -81,7 +81,7 @@ impl Nodes {
     /// Removes an empty or dead node from the cluster, or a silent node of a pair. On return, no group needs it, and it may be switched off.
     /// Fails with `NodeNotFound`; with `IllegalOperation` if it holds replicas that others need, or if it is this
     /// node; and with `ConflictingOperationInProgress` (117) until another node has taken over its vote in the
-    /// catalog. With `keeps_quorums`, it also fails with `IllegalOperation` if a quorum would be lower.
+    /// catalog. With `keeps_quorums`, it also fails with `IllegalOperation` if a quorum would be lower, or a kept drop be lost.
     pub async fn remove_node(&self, cx: &OperationContext, node: NodeId, keeps_quorums: bool) -> Result<()> {
         self.check_is_other(node)?;
         let removal = Command::RemoveNode { node, keeps_quorums };
@@ -97,6 +97,13 @@ impl Nodes {
             }
             let releases = self.releases_of_lost_drops(&catalog, &[node]).await;
             if !releases.is_empty() {
+                if keeps_quorums {
+                    let message = format!(
+                        "{0} was not removed, because a dropped collection that is kept for an undo would go with it. `psdb node remove {0} --yes` does it all the same",
+                        record.facts.name
+                    );
+                    return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+                }
                 // A removal that is refused must release nothing.
                 let all = releases.iter().cloned().chain([removal.clone()]);
                 after(self.cluster.catalog.now().await?.as_ref(), all.collect())?;
