@@ -30,6 +30,9 @@ impl Coordinator {
         let cx = continued.as_deref().unwrap_or(cx);
         // A drop during the batch may end the last pair.
         let had_pairs = open.cursor.seen.is_some() && self.second_disk.is_needed();
+        if let Some(seen) = open.cursor.seen.as_mut().filter(|_| had_pairs) {
+            self.second_disk.forget_dropped(seen);
+        }
         let mut more = self.continue_cursor(cx, &mut open.cursor.rest, &size, &mut batch).await;
         // The first batch of a snapshot has waited for all of it.
         if let Some(seen) = &mut open.cursor.seen

@@ -104,6 +104,12 @@ impl SecondDisk {
         self.dispatcher.await_pairs(cx, PATIENCE, &select).await.map_err(of_read)
     }
 
+    /// Call it before a later batch. That batch gets nothing new from a collection that is dropped by now.
+    pub(crate) fn forget_dropped(&self, seen: &mut Seen) {
+        let catalog = self.dispatcher.cluster().catalog.copy();
+        seen.collections.retain(|id| is_active(&catalog, *id));
+    }
+
     /// Waits after a later batch of a majority read, which may have read further collections. The deadline of a tailable cursor only
     /// says how long it waits for documents.
     pub(crate) async fn after_batch(
@@ -130,9 +136,7 @@ impl SecondDisk {
         self.dispatcher.await_pairs(cx, patience, &select).await.map_err(of_read)?;
         // Nothing waits for the shards of a dropped collection, so what the read has seen there may be on one disk.
         let catalog = self.dispatcher.cluster().catalog.copy();
-        let is_active =
-            |id| catalog.collection(id).is_some_and(|record| record.state == CollectionState::Active);
-        if seen.collections.iter().copied().all(is_active) {
+        if seen.collections.iter().all(|id| is_active(&catalog, *id)) {
             return Ok(());
         }
         let message = "A collection was dropped before its second copy had confirmed what this read has seen. Repeat the read";
@@ -143,6 +147,10 @@ impl SecondDisk {
         let left = cx.deadline.map(|deadline| deadline.since(self.dispatcher.cluster().clock.monotonic()));
         left.map_or(patience, |left| patience.min(left - REPLY_MARGIN.min(left / 10)))
     }
+}
+
+fn is_active(catalog: &Catalog, collection: CollectionId) -> bool {
+    catalog.collection(collection).is_some_and(|record| record.state == CollectionState::Active)
 }
 
 /// The collections in some scopes.
