@@ -263,6 +263,7 @@ impl Started {
                 .is_some_and(|(history, mark)| history.boot() != mark.boot && !history.contains(mark))
         };
         if hello.has_leader == Some(true)
+            && !self.local.has_leader()
             && !known.contains_key(&hello.node)
             && lacks(hello.history.as_ref(), self.keeper.mark_of(hello.node))
         {

@@ -226,7 +226,9 @@ fn check_still_used(call: &Call<'_>, time: Timestamp) -> Result<()> {
 /// One departing client may have moved here for good. But if the other cluster has served the next one since, both clusters are in use.
 fn note_departure(call: &Call<'_>, signature: Signature, now_ms: i64) {
     let state = call.state;
-    let is_stranger = state.settings.authorization && call.context.user.is_none();
+    // A signature can be made up, so only a user who could destroy data anyway may stop the node.
+    let may_write = call.authority.as_ref().is_some_and(|authority| authority.may_write());
+    let is_stranger = state.settings.authorization && !may_write;
     let Some(claims) = &state.settings.address_claim else { return };
     if is_stranger || !is_alone(call) {
         return;
