@@ -163,24 +163,25 @@ impl Archiver {
         if !state.is_vacated && state.may_be_vacated() && self.cluster.catalog.has(Feature::ParallelSplits) {
             replica.write_internal(ShardCommand::Vacate).await?;
         }
-        let is_in_the_way = || {
-            self.is_drop_on_full_disk(replica)
-                && log_bytes.max(self.stored_bytes(replica)) >= DISCARDED_BYTES_MIN
+        let is_in_the_way = || -> Result<bool> {
+            Ok(self.is_drop_on_full_disk(replica)
+                && log_bytes.max(self.stored_bytes(replica)?) >= DISCARDED_BYTES_MIN)
         };
-        if !is_in_the_way() {
+        if !is_in_the_way()? {
             return Ok(false);
         }
         match replica.compact().await {
             Err(error) if error.code != Code::OUT_OF_DISK_SPACE => return Err(error),
             _ => tokio::time::sleep(SPACE_NOTICED_AFTER).await,
         }
-        Ok(is_in_the_way())
+        is_in_the_way()
     }
 
-    fn stored_bytes(&self, replica: &ShardHandle) -> u64 {
+    fn stored_bytes(&self, replica: &ShardHandle) -> Result<u64> {
         let host = &self.cluster.host;
         let own = host.replicas().into_iter().find(|listed| listed.name.replica == replica.replica());
-        own.and_then(|own| host.store().size_bytes(own.name).ok()).unwrap_or_default()
+        let size = own.map_or(Ok(0), |own| host.store().size_bytes(own.name));
+        self.cluster.replicas.step(replica.shard(), size.map_err(query::Failure::from))
     }
 
     /// Whether the collection of a shard was dropped, and writes are refused while a running node with one of its copies is full.

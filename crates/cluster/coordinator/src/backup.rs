@@ -45,7 +45,7 @@ impl Backups {
         if !catalog.requires(Protection::Encryption) || catalog.holds().all().next().is_some() {
             return Ok(());
         }
-        let message = "the cluster is encrypted, and this release of psdb would back it up in clear text without asking: begin the \
+        let message = "the cluster is encrypted, and an earlier release of psdb may back it up in clear text without asking: begin the \
                        backup with the release of the cluster";
         Err(Error::new(Code::ILLEGAL_OPERATION, message))
     }
