@@ -50,3 +50,31 @@ fn drains_that_are_harmful_only_together_take_yes_also_at_the_same_time() {
     first.ok(&["node", "drain", "n3", "n4", "--yes"]);
     assert_eq!(first.run(&["node", "drain", "n4"], "").code, 1, "a drain that has begun is judged too");
 }
+
+#[test]
+fn of_two_dead_nodes_one_is_removed_without_yes_also_at_the_same_time() {
+    let first = NodeProcess::start(&[]);
+    let join = || NodeProcess::start(&["--join", &peer(&first)]);
+    let await_text = |command: &[&str], text: &str| {
+        let is_shown = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(250));
+            first.run(command, "").stdout.contains(text)
+        };
+        assert!((0..240).any(is_shown), "{text}");
+    };
+    let (_second, third) = (join(), join());
+    await_text(&["status"], "the loss of any");
+    let fourth = join();
+    assert_eq!(first.shell(&[], "db.adminCommand({psdbBalancer: 1, nodeDeadAfterSeconds: 5})").code, 0);
+    drop((third.kill(), fourth.kill()));
+    await_text(&["node", "list"], "n3 is dead");
+    await_text(&["node", "list"], "n4 is dead");
+    let uri = &first.uri();
+    let mut codes = std::thread::scope(|scope| {
+        let remove = |name| scope.spawn(move || run(&["node", "remove", name, "--uri", uri], "").code);
+        ["n3", "n4"].map(remove).map(|remove| remove.join().expect("ends"))
+    });
+    codes.sort_unstable();
+    assert_eq!(codes, [0, 1]);
+    assert_eq!(first.ok(&["node", "list"]).matches("is dead").count(), 1);
+}

@@ -113,10 +113,14 @@ impl Nodes {
             }
         }
         self.administer(removal).await?;
-        // Of a lost site, a node keeps its vote until the other nodes are removed too, so their removals must not wait for this one.
+        // Of a lost site, or if no running node can take over its vote, a node keeps that vote until the other lost nodes are removed
+        // too. So their removals must not wait for this one.
         let is_lost =
             |other: NodeId| other != self.cluster.node && self.cluster.peers.outage(other).is_some();
-        if catalog.policies().wants_witness(&Policy::default())
+        let has_successor = catalog
+            .nodes()
+            .any(|other| other.may_vote() && !is_lost(other.id) && !self.votes_in_catalog(other.id));
+        if (catalog.policies().wants_witness(&Policy::default()) || !has_successor)
             && catalog.node(node).is_some_and(|record| record.dead)
             && catalog.nodes().any(|other| other.id != node && other.is_in_use() && is_lost(other.id))
         {
