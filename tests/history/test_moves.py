@@ -5,6 +5,7 @@ import itertools
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from pymongo import UpdateOne
 
 from tests.harness import until
 from tests.history.support import history, psdb, undo
@@ -146,6 +147,51 @@ def test_a_copy_in_another_database_stays_after_another_program_has_destroyed_it
     assert_withheld(archive, choice)
 
 
+def test_a_computed_value_stays_after_another_user_has_deleted_its_source_in_another_database(cluster, client, db):
+    client.admin.command("createUser", db.name, pwd="purger", roles=["root"])
+    archive = client[f"{db.name}archive"]
+    choice = chosen(archive, lambda archive: archive.a.insert_one({"cents": cents(db)}))
+    with cluster[0].connect(username=db.name, password="purger") as purger:
+        purger[db.name].a.delete_one({"_id": 1})
+    client.admin.command("dropUser", db.name)
+    assert_withheld(archive, choice)
+
+
+def test_a_copy_stays_if_another_author_has_deleted_its_original_first(db, other):
+    taken = other.a.find_one_and_delete({})
+    assert undo(db.client, 1, **chosen(db, lambda db: db.b.insert_one({"unrelated": "text"})))["outcome"] == "all"
+    assert_withheld(db, chosen(db, lambda db: db.b.insert_one({"was": taken})))
+
+
+def test_a_copied_number_stays_if_another_author_overwrites_its_original(db, other):
+    choice = chosen(db, lambda db: db.b.insert_many(db.a.find({}, {"price": 1})))
+    other.a.update_many({}, {"$mul": {"price": 10}})
+    assert_withheld(db, choice)
+
+
+@pytest.mark.parametrize("target", ["new", "cents"])
+def test_a_computed_value_stays_if_the_other_half_of_its_bulk_write_has_a_conflict(db, other, target):
+    db.a.insert_one({"_id": 7, "cents": 99})
+    halves = [UpdateOne({"_id": 7}, {"$set": {target: cents(db)}}), UpdateOne({"_id": 1}, {"$set": {"price": 8}})]
+    choice = chosen(db, lambda db: db.a.bulk_write(halves))
+    other.a.update_one({"_id": 1}, {"$set": {"price": 9}})
+    assert_withheld(db, choice)
+
+
+def test_a_computed_value_stays_if_its_source_meets_a_conflict_during_a_large_undo(db, other):
+    db.b.insert_many({"_id": n} for n in range(10_000))
+    db.c.insert_one({"_id": 0, "price": 7.5})
+    move = [(db.a, {"$set": {"price": 750}}), (db.c, {"$unset": {"price": 1}})]
+    choice = chosen(db, lambda db: [db.b.delete_many({}), *(own.update_one({"_id": 0}, change) for own, change in move)])
+    with other.client.start_session() as blocker, ThreadPoolExecutor() as pool:
+        blocker.start_transaction()
+        other.c.update_one({}, {"$set": {"price": 9}}, session=blocker)
+        running = pool.submit(undo, db.client, 1, atomic=False, **choice)
+        until(db.b.find_one, "the first write")
+        blocker.commit_transaction()
+    assert ([each["reason"] for each in running.result()["conflicts"]], db.a.find_one(0)["price"]) == (["laterWrite", "withheld"], 750)
+
+
 def test_a_computed_value_stays_if_the_chosen_overwrite_of_its_source_cannot_come_back(db, other):
     db.c.insert_one({"_id": 7, "cents": 99})
     choice = chosen(db, lambda db: (COMPUTATIONS["replaced"](db), db.a.update_one({"_id": 1}, {"$set": {"price": 8}})))
@@ -171,6 +217,7 @@ def test_an_ordinary_mistake_is_undone_while_the_application_writes_and_deletes(
     }
     choice = chosen(db, mistakes[mistake])
     other.b.update_one({"_id": 2}, {"$set": {"state": "paid"}})
+    other.a.update_many({}, {"$mul": {"price": 2}})
     other.a.update_many({}, {"$unset": {"tags": 1}})
     other.a.delete_many({})
     assert undo(db.client, 1, **choice)["outcome"] == "all"

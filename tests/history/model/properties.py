@@ -10,6 +10,7 @@ from tests.history.model.state import (
     computed,
     difference,
     fields,
+    new_numbers,
     placed_values,
     total,
     values,
@@ -216,6 +217,8 @@ def independent_documents_are_back(undo):
     entangled = {place for step in undo.steps if step.is_transaction or not step.is_mistake for place in [*changed(step.before, step.after), *step.rewritten]}
     independent = set(changed(undo.earlier, undo.before)) - entangled
     has_cause = any(step.removes or step.user == undo.mistakes[0].user for step in undo.steps if not step.is_mistake)
+    written = {number for step in undo.mistakes for number in new_numbers(step.before, step.after)}
+    has_cause |= any(written & new_numbers(step.after, step.before) for step in undo.steps if not step.is_mistake)
     has_cause |= any(each["reason"] != "withheld" for each in undo.reply["conflicts"])
     for place in independent:
         reasons = {each["reason"] for each in undo.conflicts(place)}

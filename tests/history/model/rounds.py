@@ -23,7 +23,7 @@ from tests.history.model.properties import (
     prediction,
 )
 from tests.history.model.stage import USERS, read
-from tests.history.model.state import changed, difference, fields
+from tests.history.model.state import changed, difference, fields, placed_values, values
 from tests.history.model.statements import (
     THEMES,
     Generator,
@@ -117,7 +117,8 @@ class Round:
         return self.state
 
     def generator(self, label):
-        return Generator(random.Random(f"{self.plan.seed} {label}"), label, self.names, self.state, self.aims)
+        # The values of earlier rounds were deleted from the same database, so they must not return.
+        return Generator(random.Random(f"{self.plan.seed} {label}"), f"{self.stage.count}{label}", self.names, self.state, self.aims)
 
     def has_gap(self):
         return any(step.is_gap for step in self.steps)
@@ -225,9 +226,10 @@ class Round:
         return reply
 
     def cancel(self, earlier, **options):
-        """Takes the newest statement back. After a step without history, that may need `removeAnyway`."""
+        """Takes the newest statement back. That may need `removeAnyway` after a step without history, or after the delete of a value that it can copy."""
         if self.undo("its undo", **options)["withheld"]:
-            demand(self.has_gap(), "cancelled statement", "it withholds, although nothing is missing")
+            displaced = {value for step in self.steps for value, _, _ in set(placed_values(step.before)) - set(placed_values(step.after))}
+            demand(self.has_gap() or displaced & values(earlier).keys(), "cancelled statement", "it withholds, although nothing is missing")
             as_of = self.undo("its preview", dryRun=True, removeAnyway=True, **options)["asOf"]
             self.undo("its undo", asOf=as_of, removeAnyway=True, **options)
         demand_state(self.observe(), earlier, "cancelled statement")
@@ -307,7 +309,7 @@ class Round:
         is_validated = plan.theme == "validators" and not plan.options.get("bypassDocumentValidation")
         if done.mistakes == self.steps and not self.has_gap() and merged:
             # A merge is asked to keep the new documents too.
-            missing = properties.values(done.earlier).keys() - properties.values(done.after).keys()
+            missing = values(done.earlier).keys() - values(done.after).keys()
             demand(not missing or done.reply["conflicts"], "earlier bytes", f"the merge lacks {sorted(missing)}")
         elif done.mistakes == self.steps and not self.has_gap() and not is_validated:
             demand_state(done.after, done.earlier, "earlier bytes")
@@ -369,7 +371,7 @@ class Round:
             for each in work:
                 each.result()
 
-    def add(self, added, call, values, amount):
+    def add(self, added, call, texts, amount):
         try:
             result = call.run(self.stage.clients[USERS[1]][self.db.name])
         except OperationFailure as error:
@@ -378,7 +380,7 @@ class Round:
             return
         if call.method == "insert_one" or result.modified_count:
             self.lines.append(f"{call}  # one of the {self.plan.disturbance}")
-            added.append((values, amount))
+            added.append((texts, amount))
 
 
 def simpler(plan):
