@@ -27,7 +27,8 @@ class SmallDisk:
         self.folder = os.path.join(directory, "disk")
         self.foreign = os.path.join(self.folder, "foreign")
         os.mkdir(self.folder)
-        run("mount", "-t", "tmpfs", "-o", "size=240m", "tmpfs", self.folder)
+        # A round may find the archived logs of all earlier rounds, and files that are not compacted yet.
+        run("mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", self.folder)
 
     def path(self, _member):
         return self.folder
