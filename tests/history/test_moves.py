@@ -175,7 +175,7 @@ def test_a_computed_value_stays_if_the_other_half_of_its_bulk_write_has_a_confli
     halves = [UpdateOne({"_id": 7}, {"$set": {target: cents(db)}}), UpdateOne({"_id": 1}, {"$set": {"price": 8}})]
     choice = chosen(db, lambda db: db.a.bulk_write(halves))
     other.a.update_one({"_id": 1}, {"$set": {"price": 9}})
-    assert_withheld(db, choice)
+    assert ([each["reason"] for each in undo(db.client, 1, **choice)["conflicts"]], db.a.distinct(target)) == (["laterWrite", "withheld"], [350])
 
 
 def test_a_computed_value_stays_if_its_source_meets_a_conflict_during_a_large_undo(db, other):

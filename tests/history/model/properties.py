@@ -63,6 +63,11 @@ class Step:
         return bool(is_emptied or self.destroyed or self.replaced or self.is_gap or self.before == self.after)
 
     @property
+    def overwritten_documents(self):
+        """The documents in which it has changed a field that they had."""
+        return {place for place, raw in self.before.items() if any(fields(self.after.get(place)).get(path) != old for path, old in fields(raw).items())}
+
+    @property
     def only_removes(self):
         """Whether it is a delete, an unset or a drop, and no write of other values."""
         return set(placed_values(self.after)) < set(placed_values(self.before))
@@ -219,6 +224,8 @@ def independent_documents_are_back(undo):
     has_cause = any(step.removes or step.user == undo.mistakes[0].user for step in undo.steps if not step.is_mistake)
     written = {number for step in undo.mistakes for number in new_numbers(step.before, step.after)}
     has_cause |= any(written & new_numbers(step.after, step.before) for step in undo.steps if not step.is_mistake)
+    # A document keeps its values if one of its fields is overwritten. What they have replaced cannot come back then, and may have copies.
+    has_cause |= any(undo.conflicts(place) for step in undo.steps if not step.is_mistake for place in step.overwritten_documents)
     has_cause |= any(each["reason"] != "withheld" for each in undo.reply["conflicts"])
     for place in independent:
         reasons = {each["reason"] for each in undo.conflicts(place)}
