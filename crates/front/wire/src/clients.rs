@@ -41,6 +41,8 @@ pub(crate) struct Client {
     pub(crate) refused_gossip: Mutex<Option<(base::Timestamp, MonoTime)>>,
     /// Whether a gap in the transaction numbers of its sessions causes a retry (`other_cluster`).
     pub(crate) has_checked_numbers: AtomicBool,
+    /// Whether it has sent such a number.
+    pub(crate) has_written: AtomicBool,
     /// See [`Client::is_load_balanced`].
     load_balanced: AtomicBool,
     /// What these users may do.
@@ -99,6 +101,7 @@ impl Client {
             streamed_topology: Mutex::default(),
             gossiped: AtomicU64::new(0),
             refused_gossip: Mutex::default(),
+            has_written: AtomicBool::new(false),
             has_checked_numbers: AtomicBool::new(false),
             load_balanced: AtomicBool::new(false),
             running: Mutex::default(),

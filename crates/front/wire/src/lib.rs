@@ -22,6 +22,7 @@ mod write_concern;
 // What a node keeps about its clients and their commands, and the state that has all of it.
 mod clients;
 mod address_claim;
+mod sightings;
 mod refusals;
 mod turns;
 mod encryption;

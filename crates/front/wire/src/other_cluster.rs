@@ -13,11 +13,10 @@
 //!
 //! Always holds: a refusal by rule 1 or 2 has no `$clusterTime`. The client thus stays with the other cluster, and that cluster accepts it.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::{Code, Error, Result, SessionId, Timestamp};
+use base::{Code, Error, Result, Timestamp};
 use catalog::RecoveryId;
 use protocol::reply::Reply;
 use protocol::signature::Signature;
@@ -30,9 +29,6 @@ use crate::removed_node::is_answered;
 const REFUSAL_MAX: Duration = Duration::from_secs(5);
 /// A signature that is further in the future comes from a wrong clock, and does not show when its cluster ran.
 const CLOCK_ERROR_MAX_MS: i64 = 1000;
-/// Most other clusters, and most sessions, that a node remembers. Clients choose how many there are.
-const CLUSTERS_MAX: usize = 16;
-const SESSIONS_MAX: usize = 4096;
 /// The weight of departures that opens a claim, and that of one whose time was issued just now. Any other weighs 1, because an idle client
 /// of a former cluster whose clock was ahead looks the same.
 const DEPARTURES_WEIGHT_MAX: u8 = 6;
@@ -41,39 +37,6 @@ const FRESH_DEPARTURE_WEIGHT: u8 = 3;
 const REFUSAL: Code = Code::OPERATION_FAILED;
 const ADVICE: &str = "Nothing was changed. List only the nodes of one cluster in the connection string or the load balancer: 'psdb node \
                       list' shows them. To make one cluster of separate nodes, start all but one on empty data directories with --join.";
-
-/// What a node has seen of other clusters.
-#[derive(Default)]
-pub(crate) struct Sightings {
-    /// By their keys.
-    clusters: BTreeMap<i64, Foreign>,
-    sessions: BTreeMap<SessionId, Numbers>,
-}
-
-/// What the clients of one other cluster have shown.
-#[derive(Default)]
-struct Foreign {
-    /// The latest signature that came from the future. Earlier ones have the same wrong clock.
-    ahead_ms: i64,
-    /// When the last counted client ended its sessions here.
-    departed_ms: i64,
-    departures_weight: u8,
-}
-
-/// The transaction numbers of one session.
-struct Numbers {
-    accepted: i64,
-    /// The write for which a retry was asked.
-    returned: Option<i64>,
-}
-
-/// The entry of `key`. A full `map` forgets another one.
-fn bounded_entry<K: Ord, V>(map: &mut BTreeMap<K, V>, max: usize, key: K, new: V) -> &mut V {
-    if map.len() >= max && !map.contains_key(&key) {
-        map.pop_first();
-    }
-    map.entry(key).or_insert(new)
-}
 
 /// The `keyId` by which `$clusterTime` names a cluster. A recovery makes another cluster.
 pub fn cluster_key(cluster_id: &str, recoveries: &[RecoveryId]) -> i64 {
@@ -112,9 +75,11 @@ fn check_number(call: &Call<'_>) -> Result<()> {
         return Ok(());
     };
     let mut sightings = call.state.sightings.lock();
-    let first = Numbers { accepted: number, returned: None };
-    let known = bounded_entry(&mut sightings.sessions, SESSIONS_MAX, session, first);
-    if number <= known.accepted.saturating_add(1)
+    let known = sightings.session(session, number);
+    // The first write of a connection may itself be a retry, and the driver has only one.
+    let is_first = !call.client.has_written.swap(true, Ordering::Relaxed);
+    if is_first
+        || number <= known.accepted.saturating_add(1)
         || known.returned == Some(number)
         || call.is_in_transaction()
     {
@@ -202,8 +167,7 @@ fn ran_beside(call: &Call<'_>, signature: Signature, now_ms: i64) -> bool {
         return false;
     }
     let mut sightings = call.state.sightings.lock();
-    let known =
-        bounded_entry(&mut sightings.clusters, CLUSTERS_MAX, signature.cluster_key, Foreign::default());
+    let known = sightings.cluster(signature.cluster_key);
     if signature.issued_ms > now_ms.saturating_add(CLOCK_ERROR_MAX_MS) {
         known.ahead_ms = known.ahead_ms.max(signature.issued_ms);
     }
@@ -234,14 +198,16 @@ fn note_departure(call: &Call<'_>, signature: Signature, now_ms: i64) {
         return;
     }
     let mut sightings = state.sightings.lock();
-    let known = sightings.clusters.get_mut(&signature.cluster_key);
-    let Some(known) = known.filter(|known| signature.issued_ms > known.departed_ms) else { return };
+    let known = sightings.cluster(signature.cluster_key);
+    if signature.issued_ms <= known.departed_ms {
+        return;
+    }
     let is_fresh = now_ms.saturating_sub(signature.issued_ms) <= CLOCK_ERROR_MAX_MS;
     known.departed_ms = now_ms.max(signature.issued_ms);
     known.departures_weight += if is_fresh { FRESH_DEPARTURE_WEIGHT } else { 1 };
     if known.departures_weight >= DEPARTURES_WEIGHT_MAX {
         // Clients that have begun before the operator's decision prove nothing after it.
-        sightings.clusters.clear();
+        sightings.forget_clusters();
         drop(sightings);
         claims.note_shared_clients();
     }

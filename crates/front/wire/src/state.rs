@@ -33,6 +33,7 @@ use crate::profiler::Profiler;
 use crate::refusals::Refusals;
 use crate::replica_set::{OwnNode, ReplicaSet, Topologies, Topology};
 use crate::settings::Followed;
+use crate::sightings::Sightings;
 use crate::turns::Turns;
 use crate::usage::Usage;
 
@@ -146,7 +147,7 @@ pub struct WireState {
     pub(crate) started: MonoTime,
     /// The wall clock at that moment.
     pub(crate) started_ms: i64,
-    pub(crate) sightings: Mutex<crate::other_cluster::Sightings>,
+    pub(crate) sightings: Mutex<Sightings>,
     topologies: Topologies,
     /// See [`WireState::confirm_primary`].
     pub(crate) confirmed_primary: Mutex<Timestamp>,
