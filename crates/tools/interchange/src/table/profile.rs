@@ -93,7 +93,7 @@ impl Numbers {
             if let Some((before, after)) = text.split_once('.') {
                 self.periods += u64::from(is_period(after, before) || is_period(before, after));
                 self.versions += u64::from(after == "0" || (!after.starts_with('0') && is_in(after, 1..=29)));
-                let bit = || before.parse().ok().and_then(|major| 1_u128.checked_shl(major)).unwrap_or(0);
+                let bit = || before.parse::<u64>().map_or(0, |major| 1_u128 << (major % 128));
                 match after {
                     "1" => self.firsts |= bit(),
                     "10" => self.tenths |= bit(),
