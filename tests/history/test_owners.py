@@ -36,6 +36,28 @@ def interrupt_undo(root):
         assert running.exception()
 
 
+def test_only_losses_within_the_reach_of_its_author_withhold_a_statement(processes):
+    node = Node(processes, PROGRAM, "single", ["--auth"]).start()
+    with node.connect() as first:
+        first.admin.command("createUser", "root", pwd="root", roles=["root"])
+    root, reader = node.connect(username="root", password="root"), [{"role": "read", "db": "other"}]
+    root.admin.command("createUser", "tenant", pwd="tenant", roles=OWNER)
+    tenant = node.connect(username="tenant", password="tenant")
+
+    def insert_beside_a_delete(key, then=lambda: None):
+        root.other.people.insert_one({"_id": key, "price": 3.5})
+        tenant.slot.people.insert_one({"_id": key, "cents": 350})
+        then()
+        root.other.people.delete_one({"_id": key})
+        return undo(tenant, last(tenant.slot.people, key), scope="slot")
+
+    assert insert_beside_a_delete(1)["outcome"] == "all"
+    root.admin.command("grantRolesToUser", "tenant", roles=reader)
+    replies = [insert_beside_a_delete(2), insert_beside_a_delete(3, lambda: root.admin.command("revokeRolesFromUser", "tenant", roles=reader))]
+    assert tenant.slot.people.distinct("_id") == [2, 3]
+    assert all("a statement has deleted or overwritten data in a collection that you may not see" in str(reply) for reply in replies)
+
+
 @pytest.mark.parametrize("drops_database", [True, False])
 def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, drops_database):
     node = Node(processes, PROGRAM, "single", ["--auth"]).start()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use access::{ActionSet, Authority, Securable, actions};
-use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
+use base::{Code, CollectionId, Error, Namespace, Result, StatementId, Timestamp};
 use catalog::Settings;
 use cluster::OperationContext;
 use cluster::command::Scope;
@@ -80,6 +80,15 @@ impl Sight {
     /// The name of a collection for a message.
     pub(super) fn shown(&self, name: &Namespace) -> String {
         if self.may_see(name) { name.full_name() } else { "a collection that you may not see".to_owned() }
+    }
+
+    /// The same for a statement that has changed this collection.
+    pub(super) fn shown_statement(&self, statement: Option<StatementId>, name: &Namespace) -> String {
+        match statement {
+            _ if !self.may_see(name) => "a statement".to_owned(),
+            Some(id) => format!("the statement {id}"),
+            None => "a command without a history".to_owned(),
+        }
     }
 
     /// Whether the name has belonged to a former owner of its database at that time.
