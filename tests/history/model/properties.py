@@ -188,7 +188,8 @@ def outcome_is_true(undo):
         demand(outcome != "nothing" or undo.after == undo.before, "outcome", "nothing, but the data has changed")
         # Another user may have given a collection its former name.
         returned = {each for step in undo.steps if not step.is_mistake for each in set(placed_values(step.after)) - set(placed_values(step.before))}
-        is_any_back = undo.after != undo.before or reply["collections"] or returned & set(placed_values(undo.earlier))
+        displaced = {each for step in undo.mistakes for each in set(placed_values(step.before)) - set(placed_values(step.after))}
+        is_any_back = undo.after != undo.before or reply["collections"] or returned & (displaced | set(placed_values(undo.earlier)))
         demand(outcome != "part" or is_any_back, "outcome", "part, but nothing is back")
     return True
 
