@@ -241,6 +241,12 @@ def test_a_delete_with_a_condition_that_has_found_nothing_is_no_later_write(db, 
     assert (undo(db.client, 1, **choice)["outcome"], db.a.count_documents({})) == ("all", 4)
 
 
+def test_a_delete_that_is_undone_withholds_nothing_after_another_author_has_written_there(db, other):
+    assert undo(db.client, 1, **chosen(db, lambda db: db.a.delete_many({})))["outcome"] == "all"
+    other.a.update_many({}, {"$inc": {"price": 1}})
+    assert undo(db.client, 1, **chosen(db, lambda db: db.b.insert_one({"unrelated": "text"})))["outcome"] == "all"
+
+
 def test_writes_that_change_nothing_stay_if_they_arrive_during_the_undo(db, other):
     db.b.insert_one({"_id": 0, "price": 2})
     db.c.insert_many({"_id": n, "price": 2} for n in range(4))

@@ -36,26 +36,20 @@ def interrupt_undo(root):
         assert running.exception()
 
 
-def test_only_losses_within_the_reach_of_its_author_withhold_a_statement(processes):
+def test_a_loss_that_its_user_may_not_see_withholds_a_statement_and_stays_secret(processes):
     node = Node(processes, PROGRAM, "single", ["--auth"]).start()
     with node.connect() as first:
         first.admin.command("createUser", "root", pwd="root", roles=["root"])
-    root, reader = node.connect(username="root", password="root"), [{"role": "read", "db": "other"}]
+    root = node.connect(username="root", password="root")
     root.admin.command("createUser", "tenant", pwd="tenant", roles=OWNER)
     tenant = node.connect(username="tenant", password="tenant")
-
-    def insert_beside_a_delete(key, then=lambda: None):
-        root.other.people.insert_one({"_id": key, "price": 3.5})
-        tenant.slot.people.insert_one({"_id": key, "cents": 350})
-        then()
-        root.other.people.delete_one({"_id": key})
-        return undo(tenant, last(tenant.slot.people, key), scope="slot")
-
-    assert insert_beside_a_delete(1)["outcome"] == "all"
-    root.admin.command("grantRolesToUser", "tenant", roles=reader)
-    replies = [insert_beside_a_delete(2), insert_beside_a_delete(3, lambda: root.admin.command("revokeRolesFromUser", "tenant", roles=reader))]
-    assert tenant.slot.people.distinct("_id") == [2, 3]
-    assert all("a statement has deleted or overwritten data in a collection that you may not see" in str(reply) for reply in replies)
+    tenant.slot.prices.insert_one({"_id": 1, "price": 3.5})
+    tenant.slot.people.insert_one({"_id": 1, "cents": 350})
+    root.admin.command("renameCollection", "slot.prices", to="other.prices")
+    root.other.prices.delete_one({"_id": 1})
+    reply = undo(tenant, last(tenant.slot.people, 1), scope="slot")
+    assert tenant.slot.people.distinct("cents") == [350]
+    assert "a statement has" in str(reply) and "a collection that you may not see" in str(reply) and last(root.other.prices, 1) not in str(reply)
 
 
 @pytest.mark.parametrize("drops_database", [True, False])

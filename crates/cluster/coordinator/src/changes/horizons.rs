@@ -4,9 +4,9 @@
 //! its last collection, and when a user or a role was stored. A client whose user or roles were stored after such an end sees nothing of
 //! the database up to that end, unless it may read all databases.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use access::{Privileges, Securable, actions};
+use access::{Securable, actions};
 use base::{Code, Error, EventPosition, Result, Timestamp};
 use catalog::log::{DefinitionChange, LogRecord};
 use cluster::OperationContext;
@@ -77,26 +77,6 @@ impl ChangeStreams {
             is_granted_later |= has_granted;
         }
         Ok(Horizons { ends, trimmed: catalog.log_head().map(|head| head.trimmed) })
-    }
-
-    /// The most that some users were allowed from `since` on. `None` if one of them is not in the catalog, or may have lost a privilege.
-    pub(crate) async fn privileges_since(
-        &self,
-        users: &BTreeSet<&str>,
-        since: Timestamp,
-    ) -> Result<Option<Privileges>> {
-        let mut stored = Vec::new();
-        let mut visit = |_: EventPosition, record: LogRecord| stored.extend(record.stored_access);
-        let catalog = self.read_definitions(EventPosition::first_at(since), &mut visit).await?;
-        let all = catalog.access();
-        let known =
-            Vec::from_iter(all.users.values().filter(|user| users.contains(user.name.to_string().as_str())));
-        let roles = access::roles::with_inherited(all, known.iter().flat_map(|user| &user.roles));
-        let has_changed =
-            stored.iter().any(|name| roles.contains(name) || known.iter().any(|user| user.name == *name));
-        let is_logged = catalog.log_head().is_some_and(|head| head.trimmed < since);
-        Ok((known.len() == users.len() && is_logged && !has_changed)
-            .then(|| access::roles::privileges(all, &roles)))
     }
 
     /// Fails with `Unauthorized` (13) if a stream would start before the horizon of its client.

@@ -21,16 +21,10 @@ impl Arrangement<'_> {
     /// Finds nothing if the undo destroys nothing anyway, or if the client has accepted the risk.
     pub(in crate::history) async fn find_missing(&self, survey: &Survey) -> Result<Missing> {
         let (history, cx, mut missing) = (self.history, self.cx, Missing::default());
-        let Some(mut vicinity) = self.vicinity(survey).filter(|_| !self.command.removes_anyway) else {
+        let Some(vicinity) = self.vicinity(survey).filter(|_| !self.command.removes_anyway) else {
             return Ok(missing);
         };
         let searched = async {
-            // Without access control, privileges limit nobody.
-            if cx.roles.is_some() {
-                let users = BTreeSet::from_iter(vicinity.authors.iter().map(|(user, _)| user.as_str()));
-                vicinity.privileges =
-                    history.changes.privileges_since(&users, vicinity.first).boxed().await?;
-            }
             let now = history.changes.present(cx, &Scope::Everything).await?;
             history.find_removals(cx, (self.chooser, &vicinity), now, &mut missing).boxed().await?;
             self.find_steps(&vicinity, now, &mut missing).boxed().await
@@ -65,7 +59,6 @@ impl Arrangement<'_> {
             first,
             last: survey.last_time(),
             may_copy: survey.may_copy || removes_collection,
-            privileges: None,
             written: touched().map(|(id, _)| *id).collect(),
             leaving: leaving.clone(),
         })
@@ -95,7 +88,7 @@ impl Arrangement<'_> {
                 entry.alterations.iter().filter(move |(.., what)| *what == kind).map(|(_, name, _)| name)
             };
             for name in dropped.filter_map(|moved| moved.from.as_ref()).chain(altered(Alteration::Capped)) {
-                if is_own || is_later && (vicinity.may_copy_from(&name.database) || is_here(name)) {
+                if is_own || is_later && (vicinity.may_copy || is_here(name)) {
                     let who = sight.shown_statement(entry.stamp.as_ref().map(|stamp| stamp.statement), name);
                     let cause =
                         format!("{who} has dropped or replaced {}, and is not chosen", sight.shown(name));

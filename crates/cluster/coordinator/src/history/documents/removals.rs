@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use access::Privileges;
 use base::{CollectionId, Result, Stamp, StatementId, Timestamp};
 use cluster::OperationContext;
 use query::change_log::{Change, HistoryRead, Selection};
@@ -38,8 +37,6 @@ pub(in crate::history) struct Vicinity {
     pub(in crate::history) databases: BTreeSet<String>,
     /// Whether one of them may have copied data from other documents.
     pub(in crate::history) may_copy: bool,
-    /// What their users were allowed together, if that is known.
-    pub(in crate::history) privileges: Option<Privileges>,
     /// The collections that they have written to, and those that go as a whole.
     pub(in crate::history) written: BTreeSet<CollectionId>,
     pub(in crate::history) leaving: BTreeSet<CollectionId>,
@@ -63,11 +60,6 @@ impl Vicinity {
         self.databases.contains(&collection.namespace.database)
     }
 
-    /// Whether the statements may have copied from a database.
-    pub(in crate::history) fn may_copy_from(&self, database: &str) -> bool {
-        self.may_copy && self.privileges.as_ref().is_none_or(|all| all.allow_any_within(database))
-    }
-
     pub(in crate::history) fn has_author(&self, stamp: Option<&Stamp>) -> bool {
         stamp.is_some_and(|Stamp { author, .. }| {
             self.authors.iter().any(|(user, name)| user == author.user() && name == author.application())
@@ -86,9 +78,7 @@ impl Vicinity {
         match () {
             () if is_undo(past) || self.leaving.contains(&collection.id) => None,
             () if is_own && is_removal => Some(Weight::Own),
-            () if !self.may_copy_from(&collection.namespace.database) => {
-                (is_later && deletes_beside).then_some(Weight::IfText)
-            }
+            () if !self.may_copy => (is_later && deletes_beside).then_some(Weight::IfText),
             () if !is_later => (is_own || deletes_beside).then_some(Weight::IfText),
             () if is_own || is_removal => Some(Weight::Source),
             () => Some(Weight::IfCopied),
@@ -183,8 +173,7 @@ impl History {
             // The expiry of a time series has no stamps.
             let is_series = catalog.collection(id).is_some_and(|record| record.options.time_series.is_some());
             if until >= vicinity.first
-                && (vicinity.may_copy_from(&collection.namespace.database)
-                    || !is_series && vicinity.has_database(&collection))
+                && (vicinity.may_copy || !is_series && vicinity.has_database(&collection))
             {
                 let name = chooser.sight.shown(&collection.namespace);
                 missing.add(format!("later writes to {name} have no history"), false);
@@ -304,7 +293,13 @@ impl Search {
                 }
             }
         }
+        let is_foreign_overwrite =
+            !is_undo(past) && !vicinity.has_author(stamp) && !acts.iter().any(Balance::is_removal);
         for (scalar, earlier) in self.lost.get_mut(&place).into_iter().flatten() {
+            // A value that was back weighs only as much as its second loss.
+            if earlier.is_back && is_foreign_overwrite && change.has_lost(*scalar) {
+                (earlier.weight, earlier.is_removal) = (earlier.weight.min(Weight::IfCopied), false);
+            }
             earlier.is_back = change.has_gained(*scalar) || earlier.is_back && !change.has_lost(*scalar);
         }
         if is_undo(past) {
