@@ -247,6 +247,18 @@ def test_a_delete_that_is_undone_withholds_nothing_after_another_author_has_writ
     assert undo(db.client, 1, **chosen(db, lambda db: db.b.insert_one({"unrelated": "text"})))["outcome"] == "all"
 
 
+def test_a_copy_stays_if_its_value_has_passed_through_another_field_of_the_original(db, other):
+    def move(db):
+        db.a.update_one({"_id": 1}, [{"$set": {"staged": "$price"}}])
+        other.a.update_one({"_id": 1}, {"$unset": {"price": 1}})
+        db.a.update_one({"_id": 2}, {"$set": {"kept": db.a.find_one(1)["staged"]}})
+        db.a.update_one({"_id": 1}, {"$unset": {"staged": 1}})
+
+    application = db.client.options.pool_options.appname or ""
+    assert undo(db.client, 1, application=application, **chosen(db, move))["withheld"]
+    assert db.a.distinct("kept") == [3.5]
+
+
 def test_writes_that_change_nothing_stay_if_they_arrive_during_the_undo(db, other):
     db.b.insert_one({"_id": 0, "price": 2})
     db.c.insert_many({"_id": n, "price": 2} for n in range(4))

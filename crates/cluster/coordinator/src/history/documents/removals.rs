@@ -22,7 +22,9 @@ use crate::history::survey::{Chooser, undo_of};
 /// Most entries in each set of a search.
 const REMEMBERED_MAX: usize = 200_000;
 /// About the memory of each.
-const REMEMBERED_BYTES: usize = 96;
+const REMEMBERED_BYTES: usize = 160;
+/// Paths that agree in so many bytes count as one.
+const PATH_BYTES_MAX: usize = 64;
 
 /// Where and when a loss is near the chosen statements.
 pub(in crate::history) struct Vicinity {
@@ -115,12 +117,40 @@ struct Loss {
     is_back: bool,
 }
 
+/// Values that were written, each with the beginning of its path. `None` stands for an inserted document.
+#[derive(Default)]
+struct Written(BTreeSet<(Place, Option<Scalar>, String)>);
+
+impl Written {
+    fn add(&mut self, place: Place, acts: &[Act], change: &Balance) {
+        for (act, path) in acts.iter().filter_map(|act| Some((act, act.path()?))) {
+            let path = path.split_at(path.floor_char_boundary(PATH_BYTES_MAX)).0;
+            match act {
+                _ if self.0.len() >= REMEMBERED_MAX => {}
+                Act::Insert(_) => _ = self.0.insert((place, None, String::new())),
+                _ => {
+                    let own = Balance::of([act]);
+                    let gained = own.gained().filter(|scalar| change.has_gained(*scalar));
+                    self.0.extend(gained.map(|scalar| (place, Some(scalar), path.to_owned())));
+                }
+            }
+        }
+    }
+
+    /// The same value at another path of the document may be the original of the written one.
+    fn has(&self, place: Place, value: Option<Scalar>, path: &str) -> bool {
+        let own = self.0.range((place, value, String::new())..);
+        own.take_while(|(at, known, _)| (*at, *known) == (place, value))
+            .any(|(.., known)| known.starts_with(path) || path.starts_with(known))
+    }
+}
+
 #[derive(Default)]
 struct Search {
-    /// The values that the chosen statements have written. `None` stands for an inserted document.
-    written: BTreeSet<(Place, Option<Scalar>)>,
-    /// The same for other statements after the last chosen write.
-    newer: BTreeSet<(Place, Option<Scalar>)>,
+    /// By the chosen statements.
+    written: Written,
+    /// By other statements after the last chosen write.
+    newer: Written,
     /// How many documents have got each value from the chosen statements.
     copies: BTreeMap<Scalar, usize>,
     lost: BTreeMap<Place, BTreeMap<Scalar, Loss>>,
@@ -192,7 +222,7 @@ impl History {
         {
             events.iter().for_each(|past| search.add(chooser, vicinity, past));
             let Search { written, newer, copies, lost_count, .. } = &search;
-            memory.set(REMEMBERED_BYTES * (written.len() + newer.len() + copies.len() + lost_count))?;
+            memory.set(REMEMBERED_BYTES * (written.0.len() + newer.0.len() + copies.len() + lost_count))?;
         }
         let known = search
             .lost
@@ -241,23 +271,19 @@ impl Search {
         }
         let (acts, is_insert) = (Act::all_of(event), matches!(event.change, Change::Insert(_)));
         let change = Balance::of(&acts);
-        let remember = |set: &mut BTreeSet<(Place, Option<Scalar>)>| match () {
-            () if set.len() >= REMEMBERED_MAX => {}
-            () if is_insert => _ = set.insert((place, None)),
-            () => set.extend(change.gained().map(|scalar| (place, Some(scalar)))),
-        };
         if !is_undo(past) && chooser.has(past) {
-            remember(&mut self.written);
-            self.newer.clear();
+            self.written.add(place, &acts, &change);
+            self.newer.0.clear();
             let has_room = self.copies.len() < REMEMBERED_MAX;
             for scalar in change.gained().filter(|scalar| has_room && !scalar.is_common) {
                 *self.copies.entry(scalar).or_default() += 1;
             }
             return;
         }
-        let is_new = |value| self.written.contains(&(place, value)) || self.newer.contains(&(place, value));
+        let is_new =
+            |value, path: &str| self.written.has(place, value, path) || self.newer.has(place, value, path);
         let mut found = Vec::new();
-        for act in acts.iter().filter(|_| !is_insert && !is_new(None)) {
+        for act in acts.iter().filter(|_| !is_insert && !is_new(None, "")) {
             let is_removal = Balance::is_removal(act);
             let Some(weight) = vicinity.weight(past, is_removal) else { continue };
             let loss =
@@ -277,7 +303,10 @@ impl Search {
                 let may_count = weight > Weight::IfCopied
                     || logged.position.time < vicinity.last && (weight > Weight::IfText || !scalar.is_number)
                     || self.is_copied(vicinity, (place, scalar), &loss);
-                if may_count && change.has_lost(scalar) && !is_new(Some(scalar)) {
+                if may_count
+                    && change.has_lost(scalar)
+                    && !is_new(Some(scalar), act.path().unwrap_or_default())
+                {
                     found.push(((!is_full).then_some(scalar), loss.clone()));
                 }
             }
@@ -308,9 +337,9 @@ impl Search {
         // An update that moves its document to another shard deletes and inserts it.
         let is_old = is_insert && self.lost.contains_key(&place);
         if event.change == Change::Delete {
-            self.written.remove(&(place, None));
+            self.written.0.remove(&(place, None, String::new()));
         } else if logged.position.time > vicinity.last && !is_old && vicinity.weight(past, true).is_some() {
-            remember(&mut self.newer);
+            self.newer.add(place, &acts, &change);
         }
     }
 
@@ -318,7 +347,7 @@ impl Search {
     fn is_copied(&self, vicinity: &Vicinity, (place, scalar): (Place, Scalar), loss: &Loss) -> bool {
         let Some(count) = self.copies.get(&scalar) else { return false };
         let is_elsewhere = loss.is_removal && !vicinity.written.contains(&place.0);
-        !self.written.contains(&(place, Some(scalar)))
+        !self.written.has(place, Some(scalar), "")
             && match scalar.is_number {
                 true => *count <= COPIES_MAX && loss.weight > Weight::IfText,
                 false => *count <= COPIES_MAX || is_elsewhere,
