@@ -60,7 +60,9 @@ class Step:
         """Whether a document, a field or a value is gone after it, or a collection may be."""
         versions = [(fields(raw), fields(self.after.get(place))) for place, raw in self.before.items()]
         is_emptied = any(path not in new or value and not new[path] for old, new in versions for path, value in old.items())
-        return bool(is_emptied or self.destroyed or self.replaced or self.is_gap or self.before == self.after)
+        # `convertToCapped` replaces its collection.
+        is_converted = self.moves_collection and any(key is None for _, key in self.after.keys() - self.before.keys())
+        return bool(is_emptied or is_converted or self.destroyed or self.replaced or self.is_gap or self.before == self.after)
 
     @property
     def overwritten_documents(self):

@@ -4,6 +4,7 @@ A `Plan` decides all of a round except the timing of concurrent work. Each actio
 """
 
 import contextlib
+import itertools
 import random
 import threading
 import time
@@ -242,6 +243,11 @@ class Round:
             reply = self.undo("the next step back", ids, **options) if ids else None
             is_withheld = bool(reply and reply["withheld"])
             demand(not is_withheld or any(earlier.removes for earlier in self.steps[:number]), "step by step", "it withholds, although nothing is missing")
+            # A transaction stays if its collection was dropped and filled again, because the new documents may have its effects.
+            earlier = self.steps[:number]
+            if is_withheld and any(one.is_transaction and two.moves_collection for one, two in itertools.combinations(earlier, 2)):
+                as_of = self.undo("its preview", ids, dryRun=True, removeAnyway=True, **options)["asOf"]
+                reply, is_withheld = self.undo("the same step anyway", ids, asOf=as_of, removeAnyway=True, **options), False
             if takes_rest := is_withheld or step.rewritten:
                 reply = self.undo("this step and the earlier ones", scope=self.db.name, until=step.period["until"], **options)
             demand_state(self.observe(), self.steps[0 if takes_rest else number].before, "step by step")
