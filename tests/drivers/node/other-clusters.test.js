@@ -55,6 +55,10 @@ test('a client of one node may skip transaction numbers', async () => {
   const [address] = addresses;
   await withClient([address, address.replace('127.0.0.1', 'localhost')], (client) => client.withSession(async (session) => {
     const counters = client.db().collection('counters');
+    // The first write of a connection is never sent back, so both get one first.
+    const used = new Set();
+    client.on('commandSucceeded', (event) => used.add(event.serverConnectionId));
+    while (used.size < 2) await counters.deleteOne({ _id: 1 }, { session });
     let retries = 0;
     client.on('commandFailed', () => retries++);
     for (let n = 0; n < 10; n++) {
