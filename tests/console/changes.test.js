@@ -305,7 +305,6 @@ scenario("a loss is named first, and happens only after consent", async () => {
   await confirm("Drop database");
   await sees(page, "geo.cities");
   assert.doesNotMatch(await cluster.shell("admin", "show dbs"), /shop/);
-  await page.context().close();
 });
 
 scenario("a drain that lowers a quorum must be accepted", async () => {
@@ -321,4 +320,5 @@ scenario("a drain that lowers a quorum must be accepted", async () => {
   assert.match(await cluster.psdb("node", "list"), /n3 is being drained/);
   await cluster.psdb("node", "drain", "n3", "--cancel");
   await cluster.psdb("node", "replication", "3");
+  await page.context().close();
 });
