@@ -110,6 +110,19 @@ fn a_replaced_field_is_needed_for_its_place() {
 }
 
 #[test]
+fn an_error_does_not_show_an_array_without_its_unneeded_fields() {
+    let given = [bson!({ "$replaceWith": "$in" }), bson!({ "$project": { "b": 1 } })];
+    let stages = parse(&given, &Variables::default()).expect("valid");
+    let whole = vec![doc! { "in": [{ "a": 2 }] }];
+    let needed = with_needed_paths(&whole, &stages, &Variables::default()).expect("pruned");
+    assert_ne!(needed, whole);
+    let [actual, expected] =
+        [needed, whole].map(|documents| run(&stages, &stored(documents), true, &context()));
+    assert!(expected.1.is_some());
+    assert_same(&actual, &expected, &given);
+}
+
+#[test]
 fn columns_of_the_needed_paths_give_the_rows_and_the_errors_of_the_row_evaluator() {
     const CASES: usize = 800;
     let (mut answered, mut failed, mut pruned) = (0, 0, 0);

@@ -27,9 +27,12 @@ impl ReplaceRoot {
         if let Some(Bson::Document(document)) = value {
             return Ok(document);
         }
-        let (shown, kind) = value
-            .as_ref()
-            .map_or((String::new(), "missing"), |value| (show_bson(value), Value::from(value).kind().name()));
+        let (shown, kind) = match &value {
+            None => (String::new(), "missing"),
+            // Its documents may have only the fields that later stages need.
+            Some(Bson::Array(_)) => ("[ ... ]".to_owned(), "array"),
+            Some(value) => (show_bson(value), Value::from(value).kind().name()),
+        };
         let message = format!(
             "{} must evaluate to an object, but resulting value was: {shown}. Type of resulting value: '{kind}'. \
              Input document: {}",
