@@ -475,3 +475,15 @@ def test_a_preview_finds_a_taken_key_in_a_collection_that_is_still_dropped(clust
     with cluster[0].connect(appname="shop") as shop:
         choice = period(db, lambda db: db.a.update_one({"_id": 1}, {"$set": {"mail": "wrong"}}), lambda db: shop[db.name].a.insert_one({"_id": "new", "mail": "a1"}), drop)
     assert reasons(as_previewed(db, application=application(db.client), **choice)) == ["uniqueKey"]
+
+
+@pytest.mark.parametrize("last", ["c", "d"])
+def test_force_removes_no_collection_that_a_rename_has_put_in_the_way(cluster, db, last):
+    for name in "abd":
+        db[name].insert_one({"_id": name})
+    with cluster[0].connect(appname="shop") as shop:
+        renames = [(db, "a", "c"), (shop[db.name], "b", "a"), (db if last == "c" else shop[db.name], last, "b")]
+        choice = period(db, *(lambda _, each=each: each[0][each[1]].rename(each[2]) for each in renames))
+    undo(db.client, 1, application=application(db.client), force=True, **choice)
+    found = {name: db[name].find_one()["_id"] for name in db.list_collection_names()}
+    assert found == ({"a": "a", "b": "b", "d": "d"} if last == "c" else {"a": "b", "b": "d", "c": "a"})

@@ -8,7 +8,7 @@ import pytest
 from pymongo import UpdateOne
 
 from tests.harness import until
-from tests.history.support import history, psdb, undo
+from tests.history.support import application, history, psdb, undo
 
 NUMBERS = itertools.count()
 
@@ -339,3 +339,40 @@ def test_old_values_come_back_beside_a_delete_by_the_same_author(db):
     choice = chosen(db, lambda db: db.a.update_many({}, {"$set": {"price": "wrong"}}))
     db.a.delete_one({"_id": 0})
     assert (undo(db.client, 1, **choice)["withheld"], db.a.distinct("price")) == (0, [3.5, 4.5, 5.5])
+
+
+def test_a_second_run_withholds_the_same_blank_values(db, other):
+    def move(db):
+        db.a.update_one({"_id": 1}, [{"$set": {"kept": "$note", "note": "$none"}}])
+        db.a.update_one({"_id": 1}, [{"$set": {"labels": ["$price"], "price": None}}])
+
+    db.a.update_one({"_id": 1}, {"$set": {"note": None}})
+    choice = chosen(db, move)
+    other.a.delete_one({"_id": 2})
+    undo(db.client, 1, **choice)
+    once = db.a.find_one(1)
+    undo(db.client, 1, **choice)
+    assert db.a.find_one(1) == once and once["price"] == 3.5
+
+
+def test_an_unset_that_force_takes_back_withholds_nothing(db, other):
+    choice = chosen(db, lambda db: db.a.update_one({"_id": 1}, {"$set": {"price": 7.5, "note": None}}))
+    other.a.update_one({"_id": 1}, {"$unset": {"price": 1}})
+    assert (undo(db.client, 1, force=True, **choice)["outcome"], db.a.find_one(1, {"price": 1, "note": 1})) == ("all", {"_id": 1, "price": 3.5})
+
+
+def test_a_second_run_leaves_the_fields_that_the_first_has_found_at_their_old_values(db, other):
+    def replace(db):
+        db.a.delete_one({"_id": 1})
+        other.a.insert_one({"_id": 1, "x": "new", "y": "newer"})
+        db.a.update_one({"_id": 1}, [{"$set": {"y": "$x"}}, {"$unset": "x"}])
+
+    before, choice = contents(db), chosen(db, replace)
+    for _ in range(2):
+        assert (undo(db.client, 1, force=True, application=application(db.client), **choice)["outcome"], contents(db)) == ("all", before)
+
+
+def test_a_move_that_was_undone_step_by_step_withholds_nothing(db):
+    before, updates = contents(db), [{"$push": {"tags": "new"}}, [{"$set": {"cost": "$price"}}], {"$unset": {"price": 1}}]
+    choices = [chosen(db, lambda db, key=key, update=update: db.a.update_one({"_id": key}, update)) for key, update in zip([0, 1, 1], updates)]
+    assert ([undo(db.client, 1, **choice)["outcome"] for choice in reversed(choices)], contents(db)) == (["all"] * 3, before)

@@ -323,14 +323,18 @@ impl<'s> Planner<'s> {
         let write = self.write_in(holder, subject, Timestamp::default());
         let conflict = write.or_else(|| (!is_new).then(|| (arrival.clone(), true)));
         let is_free = |former: &&Namespace| {
-            !self.holders.contains_key(former) && plan.moves.values().flatten().all(|taken| taken != *former)
+            self.holders.get(former).is_none_or(|(other, _)| plan.moves.contains_key(other))
+                && plan.moves.values().flatten().all(|taken| taken != *former)
         };
-        let to = former.as_ref().filter(|_| !is_new).filter(is_free).cloned();
+        let former = former.as_ref().filter(|_| !is_new);
+        let to = former.filter(is_free).cloned();
+        // `force` takes back the rename that has brought it here. Its documents are older than that.
+        let has_no_place = to.is_none() && (former.is_some() || !subject.can_be_kept);
         match conflict {
             Some((cause, is_forced)) if !is_forced || !is_shown || self.rules.merges => {
                 return Err((Reason::NameTaken, cause));
             }
-            _ if to.is_none() && !subject.can_be_kept => return Err((Reason::NameTaken, arrival.clone())),
+            _ if has_no_place => return Err((Reason::NameTaken, arrival.clone())),
             _ if to.is_none() && !self.may_remove(holder, subject) => {
                 return Err((Reason::Withheld, Cause::default()));
             }

@@ -166,7 +166,10 @@ impl Course {
         let ends_with_run =
             self.writes.iter().map(|write| write.source.origin).rfind(|origin| *origin != Origin::Client)
                 == Some(Origin::EarlierRun);
-        let Remainder { writes, was_undone, undone_units, .. } = self.remainder(rulings).ok_or("tooLarge")?;
+        let is_unchanged = self.writes.last().is_some_and(|last| last.source.origin == Origin::EarlierRun);
+        let of_first_run = is_unchanged.then(|| self.writes.clone());
+        let Remainder { writes, was_undone, undone_units, .. } =
+            remainder(std::mem::take(&mut self.writes), rulings).ok_or("tooLarge")?;
         found.undone.extend(undone_units.into_iter().map(|unit| (unit, has_run)));
         let (judgement, was_undone) = (
             Judgement::new((&writes, self.has_forgotten_loss), rulings, refusal),
@@ -175,6 +178,11 @@ impl Course {
         judgement.note(found);
         let acts = || judgement.taken().map(|(_, act)| act).filter(|act| !act.is_rewrite());
         let is_done = (was_undone || has_only_new_fields(acts())) && cancel::change_nothing(acts());
+        if let Some(all) = of_first_run.filter(|_| !is_done && acts().next().is_some())
+            && let Some(conflicts) = self.repeat_first_run(all, (rulings, refusal))
+        {
+            return Ok(Outcome { conflicts, was_undone, ..Outcome::default() });
+        }
         let chosen = || judgement.taken().map(|(write, _)| write).filter(|write| write.is_chosen());
         Ok(Outcome {
             remedy: if is_done { None } else { self.remedy(acts().cloned(), cx)? },
@@ -185,19 +193,19 @@ impl Course {
         })
     }
 
-    /// An undo has no event for a field in which its transactions had cancelled out. So these transactions are tried as undos of each other.
-    fn remainder(&mut self, rulings: &Rulings) -> Option<Remainder> {
-        let is_undo = |write: &Write| write.source.origin != Origin::Client;
-        let is_undone =
-            |write: &Write| write.source.unit.is_some_and(|unit| rulings.undone.contains_key(&unit));
-        let mut left = cancel::remainder(std::mem::take(&mut self.writes), is_undo)?;
-        if left.writes.iter().any(is_undone) {
-            let further = cancel::remainder(left.writes.iter().rev().cloned().collect(), is_undone)?;
-            if further.unexplained == 0 {
-                (left.writes, left.was_undone) = (further.writes, left.was_undone || further.was_undone);
-            }
-        }
-        Some(left)
+    /// Judges the writes before the last one, which is of an earlier run. Returns the conflicts if that run has done all there is to do.
+    /// Its event cannot tell that: it lacks the fields that had their old values again, although it has taken their writes back.
+    fn repeat_first_run(
+        &self,
+        mut writes: Vec<Write>,
+        (rulings, refusal): (&Rulings, Option<&Refusal>),
+    ) -> Option<Vec<Conflict>> {
+        let run = writes.pop()?;
+        let left = remainder(writes, rulings)?;
+        let judgement = Judgement::new((&left.writes, self.has_forgotten_loss), rulings, refusal);
+        let taken = judgement.taken().map(|(_, act)| act);
+        cancel::change_nothing(run.acts.iter().chain(taken))
+            .then(|| judgement.conflicts().into_iter().filter(|conflict| !conflict.is_overwritten).collect())
     }
 
     /// The write that takes acts back, newest first.
@@ -236,6 +244,20 @@ impl Course {
             _ => Err("tooLarge"),
         }
     }
+}
+
+/// An undo has no event for a field in which its transactions had cancelled out. So these transactions are tried as undos of each other.
+fn remainder(writes: Vec<Write>, rulings: &Rulings) -> Option<Remainder> {
+    let is_undo = |write: &Write| write.source.origin != Origin::Client;
+    let is_undone = |write: &Write| write.source.unit.is_some_and(|unit| rulings.undone.contains_key(&unit));
+    let mut left = cancel::remainder(writes, is_undo)?;
+    if left.writes.iter().any(is_undone) {
+        let further = cancel::remainder(left.writes.iter().rev().cloned().collect(), is_undone)?;
+        if further.unexplained == 0 {
+            (left.writes, left.was_undone) = (further.writes, left.was_undone || further.was_undone);
+        }
+    }
+    Some(left)
 }
 
 /// Whether acts, newest first, concern only fields that they have added. Then they have left the order of the other fields as it was.

@@ -11,7 +11,7 @@ use document::edit::EditKind;
 use super::entry::{Act, Reads, Role, UnitId, Write};
 use super::paths::{self, inside, overlapping, overlaps};
 use super::rulings::{Findings, Refusal, Rulings};
-use super::values::Balance;
+use super::values::{Balance, Scalar};
 use crate::history::report::{Conflict, REWRITTEN, TRANSACTION, WITHHELD};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
@@ -204,23 +204,31 @@ impl<'w> Judgement<'w> {
         let mut lost_at = BTreeMap::<_, BTreeSet<_>>::new();
         // The fields that have lost a value for good, and whether one of them was unset.
         let (mut sources, mut is_unset) = (BTreeSet::new(), false);
-        let chosen = self.parts.iter().filter(|part| part.write.is_chosen());
-        let chosen = BTreeMap::from_iter(chosen.filter_map(|part| Some((part.act.path()?.to_owned(), ()))));
-        for part in self.losses().chain(self.parts.iter().enumerate().filter(may_rely).map(|(_, part)| part))
-        {
+        // The oldest chosen act that is taken back, for each path.
+        let taken = self
+            .parts
+            .iter()
+            .enumerate()
+            .filter(|(_, part)| part.write.is_chosen() && part.fate == Fate::Taken);
+        let taken =
+            BTreeMap::from_iter(taken.filter_map(|(at, part)| Some((part.act.path()?.to_owned(), at))));
+        // What gives way to such an act gets its old value back. A second run would no longer see it.
+        let gives_way = |(at, part): &(usize, &Part<'_>)| {
+            let is_in_the_way = |act: &Act| {
+                act.path().is_some_and(|path| overlapping(&taken, path).any(|(_, older)| older > at))
+            };
+            part.fate == Fate::Taken
+                && (is_in_the_way(part.act)
+                    || part.write.moves_value() && part.write.acts.iter().any(is_in_the_way))
+        };
+        let later = self.parts.iter().enumerate().filter(|later| may_rely(later) && !gives_way(later));
+        for part in self.losses().chain(later.map(|(_, part)| part)) {
             let (own, path) = (Balance::of([part.act]), part.act.path());
             own.lost().for_each(|scalar| _ = lost_at.entry(scalar).or_default().insert(path));
             let is_removal = Balance::is_removal(part.act);
-            let has_moved = if part.write.is_chosen() { part.is_tied } else { part.write.moves_value() };
-            // What gives way to the chosen writes gets its old value back.
-            let is_in_the_way = |act: &Act| act.path().is_some_and(|path| overlaps(&chosen, path));
-            let is_back = match part.write.source.role {
-                Role::Overruled if has_moved => part.write.acts.iter().any(is_in_the_way),
-                Role::Overruled => !is_removal && is_in_the_way(part.act),
-                _ => false,
-            };
-            if !is_back && (is_removal || own.lost().any(|scalar| !scalar.is_common)) {
+            if is_removal || own.lost().any(|scalar| !scalar.is_common) {
                 sources.insert(path);
+                let has_moved = if part.write.is_chosen() { part.is_tied } else { part.write.moves_value() };
                 is_unset |= is_removal && !has_moved;
             }
         }
@@ -243,7 +251,12 @@ impl<'w> Judgement<'w> {
                 || stranded.is_unknown
                 || is_unset && stranded.is_anything
                 || is_filled && keeps_added;
-            let is_last = own.gained().filter(|scalar| destroyed.has_gained(*scalar)).any(|scalar| {
+            // A common value that another write has overwritten is a coincidence, and no original that comes back.
+            let has_no_original = |scalar: &Scalar| match scalar.is_common {
+                true => Balance::of(&part.write.acts).has_gained(*scalar),
+                false => destroyed.has_gained(*scalar),
+            };
+            let is_last = own.gained().filter(has_no_original).any(|scalar| {
                 let is_from_here = lost_at
                     .get(&scalar)
                     .is_some_and(|paths| paths.iter().any(|path| *path != part.act.path()));

@@ -329,7 +329,14 @@ impl Search {
             if earlier.is_back && is_foreign_overwrite && change.has_lost(*scalar) {
                 (earlier.weight, earlier.is_removal) = (earlier.weight.min(Weight::IfCopied), false);
             }
-            earlier.is_back = change.has_gained(*scalar) || earlier.is_back && !change.has_lost(*scalar);
+            // An undo that removes a newer copy leaves the original.
+            let loses_original = |act: &Act| {
+                Balance::of([act]).has_lost(*scalar)
+                    && !self.newer.has(place, Some(*scalar), act.path().unwrap_or_default())
+            };
+            let is_lost = change.has_lost(*scalar)
+                && (!is_undo(past) || acts.iter().any(|act| act.is_whole() || loses_original(act)));
+            earlier.is_back = change.has_gained(*scalar) || earlier.is_back && !is_lost;
         }
         if is_undo(past) {
             return;
