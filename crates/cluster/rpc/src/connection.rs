@@ -187,9 +187,10 @@ impl Service<Uri> for Dialer {
     }
 }
 
-/// Opens a TCP connection.
+/// Opens a TCP connection. The lookup of the name and the handshake may each take `patience`.
 pub(crate) async fn dial(address: &str, patience: Duration) -> io::Result<TcpStream> {
-    let stream = timeout(patience, TcpStream::connect(address)).await??;
+    let (host, port) = dial::split(address)?;
+    let stream = dial::connect(&dial::resolve(host, port, patience).await?, patience).await?;
     configure(&stream).map(|()| stream)
 }
 

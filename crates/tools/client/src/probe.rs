@@ -10,7 +10,6 @@ use protocol::message::{HEADER_BYTES, Header, OP_MSG, finish_op_msg};
 use protocol::reply::Reply;
 use tls::{Connector, ConnectorOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::connection_string::HostPort;
 use crate::socket::NO_ANSWER;
@@ -61,7 +60,8 @@ pub(crate) async fn explain(host: &HostPort, uses_tls: bool, reason: String) -> 
 /// `None` if there is no answer.
 async fn probe(host: &HostPort, with_tls: bool) -> Option<Protocol> {
     let answer = async {
-        let stream = TcpStream::connect((host.host.as_str(), host.port)).await.ok()?;
+        let addresses = dial::resolve(&host.host, host.port, PROBE_TIMEOUT).await.ok()?;
+        let stream = dial::connect(&addresses, PROBE_TIMEOUT).await.ok()?;
         let mut stream = match with_tls {
             true => {
                 let options = ConnectorOptions { allow_invalid_certificates: true, ..Default::default() };

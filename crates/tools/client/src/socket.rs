@@ -23,7 +23,6 @@ use protocol::scram::Mechanism;
 use protocol::signature::Signature;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::connection_string::{ConnectionString, HostPort, host};
 use crate::error::ServerError;
@@ -90,7 +89,7 @@ impl Socket {
         let mut silence = NO_ANSWER.to_owned();
         let opened = tokio::time::timeout(limit, async {
             let (mut socket, primary) = loop {
-                match Socket::greet(host, options).await {
+                match Socket::greet(host, options, limit).await {
                     // The node waits for its cluster, which may form at any moment.
                     Err(reason) if reason.starts_with(&Code::NOT_YET_INITIALIZED.name()) => silence = reason,
                     greeted => break greeted?,
@@ -98,7 +97,7 @@ impl Socket {
                 tokio::time::sleep(STARTING_PAUSE).await;
             };
             if let Some(primary) = primary.filter(|_| !socket.server.is_primary && !options.direct) {
-                let greeted = Socket::greet(&primary, options).await;
+                let greeted = Socket::greet(&primary, options, limit).await;
                 socket = greeted.map_err(|reason| format!("its primary {primary}: {reason}"))?.0;
             }
             if socket.server.is_primary || options.direct {
@@ -114,9 +113,15 @@ impl Socket {
     async fn greet(
         host: &HostPort,
         options: &ConnectionString,
+        limit: Duration,
     ) -> Result<(Socket, Option<HostPort>), String> {
+        // It ends before the caller's timeout, so that the error names the name server.
+        let addresses = dial::resolve(&host.host, host.port, limit - limit / 10).await.map_err(error_text)?;
         let began = tokio::time::Instant::now();
-        let stream = TcpStream::connect((host.host.as_str(), host.port)).await.map_err(error_text)?;
+        let stream = dial::connect(&addresses, limit).await.map_err(|error| match error.kind() {
+            io::ErrorKind::TimedOut => NO_ANSWER.to_owned(),
+            _ => error_text(error),
+        })?;
         // Each command is written at once, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true).map_err(error_text)?;
         if options.load_balanced {
