@@ -19,7 +19,7 @@ use self::cache::CompiledCache;
 pub(crate) use self::folding::Folding;
 use crate::DocBuf;
 use crate::collation::Collation;
-use crate::memory::memory_bytes;
+use crate::memory::{decoded_bytes, memory_bytes};
 use crate::metadata::{CurrentMetadata, Metadata};
 use crate::random::Random;
 use crate::script::Scripts;
@@ -151,10 +151,35 @@ impl EvalContext {
         &self.variables.collation
     }
 
+    /// The same context, whose memory counts in the budget of its variables.
+    #[must_use]
+    pub fn with_budget_of_variables(mut self) -> EvalContext {
+        self.memory = self.variables.memory.clone();
+        self
+    }
+
     /// Counts the memory of a value that the evaluation holds from now on. Fails with `ExceededMemoryLimit` (146).
     #[inline]
     pub fn hold(&self, bytes: usize) -> Result<()> {
         hold(&self.memory, bytes)
+    }
+
+    /// Decodes a value, and counts its memory first. It can be forty times the encoded size.
+    pub(crate) fn decode(&self, value: &Value<'_>) -> Result<Bson> {
+        self.memory.grow(size_of::<Bson>() + decoded_bytes(value)).map(|()| value.to_bson())
+    }
+
+    /// The same for a document.
+    pub(crate) fn decode_document(&self, document: DocRef<'_>) -> Result<Document> {
+        self.memory.grow(decoded_bytes(&Value::Document(document))).map(|()| document.to_document())
+    }
+
+    /// Runs work whose result keeps none of the memory that the work has counted.
+    pub(crate) fn briefly<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let before = self.memory.used();
+        let result = work();
+        self.memory.set_allocated(before);
+        result
     }
 
     /// Releases everything that was counted since the evaluation held `before`, except for a result of `bytes`.

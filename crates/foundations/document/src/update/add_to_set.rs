@@ -1,6 +1,6 @@
 //! `$addToSet`: appends the values that an array does not contain yet.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use base::{Code, Error, Result, StepCounter};
 use bson::Bson;
@@ -8,8 +8,8 @@ use bson::Bson;
 use super::assign::shown_document;
 use super::operator::{Change, Site, kind_name};
 use crate::collation::Collation;
-use crate::context::Variables;
-use crate::value::Value;
+use crate::context::{EvalContext, Variables};
+use crate::value::{ArrayRef, Value};
 
 /// Number of comparisons above which a set of encoded keys is faster than comparing all pairs.
 const COMPARISONS_MAX: usize = 1_000;
@@ -38,6 +38,33 @@ impl AddToSet {
     /// An absent field counts as an empty array.
     pub(super) fn create(&self) -> Bson {
         Bson::Array(self.0.clone())
+    }
+
+    /// The values that an array has, and those that it lacks.
+    pub(super) fn partition(
+        &self,
+        elements: ArrayRef<'_>,
+        cx: &EvalContext,
+    ) -> Result<(Vec<Bson>, Vec<Bson>)> {
+        let (collation, mut is_present) = (cx.collation(), vec![false; self.0.len()]);
+        if self.0.len() > COMPARED_VALUES_MAX {
+            let positions: HashMap<_, _> =
+                self.0.iter().map(|value| key_of(&value.into(), collation)).zip(0..).collect();
+            for element in elements.iter() {
+                cx.steps.take(KEY_STEPS)?;
+                positions
+                    .get(&key_of(&element, collation))
+                    .into_iter()
+                    .for_each(|at: &usize| is_present[*at] = true);
+            }
+        } else {
+            for (value, is_present) in self.0.iter().zip(&mut is_present) {
+                cx.step(elements.len())?;
+                *is_present = elements.iter().any(|element| collation.equal(&element, &value.into()));
+            }
+        }
+        let mut is_present = is_present.into_iter();
+        Ok(self.0.iter().cloned().partition(|_| is_present.next() == Some(true)))
     }
 
     /// Appends the missing values.
@@ -95,11 +122,11 @@ fn add_missing(
         let mut keys = HashSet::with_capacity(before + values.len());
         for element in elements.iter() {
             steps.take(KEY_STEPS)?;
-            keys.insert(key_of(element, collation));
+            keys.insert(key_of(&element.into(), collation));
         }
         for value in values {
             steps.take(KEY_STEPS)?;
-            if keys.insert(key_of(value, collation)) {
+            if keys.insert(key_of(&value.into(), collation)) {
                 elements.push(value.clone());
             }
         }
@@ -116,8 +143,8 @@ fn add_missing(
 }
 
 /// A key that is equal for values that compare equal.
-fn key_of(value: &Bson, collation: &Collation) -> Vec<u8> {
+fn key_of(value: &Value<'_>, collation: &Collation) -> Vec<u8> {
     let mut key = Vec::new();
-    collation.encode(&Value::from(value), &mut key);
+    collation.encode(value, &mut key);
     key
 }

@@ -1,27 +1,32 @@
 //! Decodes only those parts of a large value that an update reaches, and puts them back among the bytes of the other parts.
 //!
-//! `walk` changes such an *excerpt* as if it were the whole value. The excerpt of a document has the named fields. That of an array has
-//! the elements that filters choose, or else placeholders for the elements that no operator reads.
+//! `walk` changes such an *excerpt* as if it were the whole value. The excerpt of a document has the named fields. So has that of an array
+//! whose elements are named by their indexes: it is a document. Otherwise it has the elements that filters choose, or is a stand-in
+//! (`array_splice`).
 //!
 //! Invariant: the result has the bytes that decoding the whole value would give. An error may describe the excerpt, so the caller must
 //! repeat a failed update without excerpts.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use base::{Result, limits};
 use bson::{Bson, Document};
 
+use super::array_splice::ArraySplice;
 use super::finish;
-use super::operator::Operator;
 use super::parse::Modifiers;
 use super::splice::{push_field, push_header};
 use super::tree::{Fields, Name, UpdateNode, element_index};
+use super::walk::PADDING_MAX;
 use crate::context::EvalContext;
-use crate::value::{ArrayRef, ElementNames, RawDoc, RawElement, is_canonical};
+use crate::value::{ArrayRef, RawDoc, RawElement, is_canonical};
 
 /// A smaller value is decoded as a whole.
 pub(super) const LARGE_BYTES_MIN: usize = 1024;
+/// The type of `null` in BSON.
+const NULL_TAG: u8 = 0x0A;
 
 /// How an excerpt relates to the old value.
 pub(super) struct Excerpt<'a> {
@@ -32,17 +37,19 @@ pub(super) struct Excerpt<'a> {
 enum Layout<'a> {
     /// The pieces are fields. Any other field is new.
     Fields(Vec<Piece<'a>>),
-    /// The pieces are elements. Those from `length` on are new.
-    Elements { pieces: Vec<Piece<'a>>, length: usize },
-    /// Each old element is a timestamp with its position here. Operators only move and drop these.
-    Placeholders(Vec<RawElement<'a>>),
+    /// The pieces are elements, named by their indexes. Any other one is beyond the end, and nulls fill the gap.
+    Indexed {
+        pieces: Vec<Piece<'a>>,
+        length: usize,
+    },
+    /// The pieces are elements, in their order.
+    Chosen(Vec<Piece<'a>>),
+    Spliced(ArraySplice),
 }
 
 /// A field or an element that was decoded.
 struct Piece<'a> {
     name: &'a str,
-    /// Its position in the excerpt of an array.
-    slot: usize,
     /// Its place in the old value.
     bytes: Range<usize>,
     /// `None` if it was decoded as a whole.
@@ -57,6 +64,10 @@ pub(super) struct Excerpter<'u> {
     pub(super) modifiers: &'u Modifiers,
     /// The index that replaces `$`.
     pub(super) array_index: Option<u32>,
+    /// A smaller value is decoded as a whole.
+    pub(super) bytes_min: usize,
+    /// The most nulls that the arrays so far may get.
+    pub(super) padding: Cell<usize>,
     pub(super) cx: &'u EvalContext,
 }
 
@@ -64,7 +75,7 @@ impl Excerpter<'_> {
     /// The excerpt of a top-level field.
     pub(super) fn of_field<'a>(&self, name: &str, old: RawElement<'a>) -> Decoded<'a> {
         // The checks of an update compare these fields with their old values.
-        if old.value.len() < LARGE_BYTES_MIN || name == "_id" || name.starts_with('$') {
+        if old.value.len() < self.bytes_min || name == "_id" || name.starts_with('$') {
             return Ok(None);
         }
         let Some(node) = self.modifiers.fields.named.get(&Name(name.to_owned())) else { return Ok(None) };
@@ -75,16 +86,16 @@ impl Excerpter<'_> {
 
     fn decode<'a>(&self, node: &UpdateNode, old: RawElement<'a>) -> Decoded<'a> {
         match node {
-            _ if old.value.len() < LARGE_BYTES_MIN => Ok(None),
+            _ if old.value.len() < self.bytes_min => Ok(None),
             UpdateNode::Fields(fields) if old.is_document() || old.is_array() => self.named(fields, old),
             UpdateNode::Elements(children) if old.is_array() && !children.contains_key("") => {
                 self.chosen(children, old)
             }
-            UpdateNode::Leaf(leaf) if old.is_array() && only_moves_elements(&leaf.operator) => {
-                let elements: Vec<_> = parts(old).map(|(element, _)| element).collect();
-                let placeholder = |increment| Bson::Timestamp(bson::Timestamp { time: 0, increment });
-                let excerpt = Bson::Array((0..elements.len() as u32).map(placeholder).collect());
-                Ok(Some((excerpt, Excerpt { old, layout: Layout::Placeholders(elements) })))
+            UpdateNode::Leaf(leaf) if old.is_array() && old.value.len() >= LARGE_BYTES_MIN => {
+                let spliced = ArraySplice::of(&leaf.operator, RawDoc::new(old.value), self.cx)?;
+                Ok(spliced.map(|(stand_in, splice)| {
+                    (Bson::Array(stand_in), Excerpt { old, layout: Layout::Spliced(splice) })
+                }))
             }
             _ => Ok(None),
         }
@@ -92,32 +103,33 @@ impl Excerpter<'_> {
 
     fn named<'a>(&self, fields: &Fields, old: RawElement<'a>) -> Decoded<'a> {
         let children = fields.resolved(&self.array_index.unwrap_or(0).to_string(), &[])?;
-        let is_alias = |name: &Name| element_index(&name.0).is_some_and(|index| index.to_string() != name.0);
-        if old.is_array() && children.keys().any(is_alias) {
+        let is_index = |name: &Name| element_index(&name.0).is_some_and(|index| index.to_string() == name.0);
+        // These are errors in an array, but not in a document.
+        if old.is_array() && !(children.keys().all(is_index) && self.modifiers.renames.is_empty()) {
             return Ok(None);
         }
+        let last_index = children.keys().next_back().and_then(|name| element_index(&name.0)).unwrap_or(0);
         let children: BTreeMap<&[u8], &UpdateNode> =
             children.iter().map(|(name, node)| (name.0.as_bytes(), &**node)).collect();
-        let (mut pieces, mut values) = (Vec::new(), Vec::new());
-        let reached =
-            parts(old).enumerate().filter_map(|(slot, part)| Some((slot, *children.get(part.0.name)?, part)));
-        for (slot, node, (part, bytes)) in reached.take(children.len()) {
+        let (mut pieces, mut excerpt) = (Vec::new(), Document::new());
+        let reached = parts(old).filter_map(|part| Some((*children.get(part.0.name)?, part)));
+        for (node, (part, bytes)) in reached.take(children.len()) {
             let (value, inner) = self.decode(node, part)?.unzip();
-            values.push(value.unwrap_or_else(|| whole(&part)));
-            pieces.push(Piece { name: name_of(&part), slot, bytes, inner });
+            excerpt.insert(name_of(&part), value.map_or_else(|| self.whole(&part), Ok)?);
+            pieces.push(Piece { name: name_of(&part), bytes, inner });
         }
         if old.is_document() {
-            let excerpt: Document = pieces.iter().map(|piece| piece.name.to_owned()).zip(values).collect();
             return Ok(Some((Bson::Document(excerpt), Excerpt { old, layout: Layout::Fields(pieces) })));
         }
         // The length of the array matters only if an operator may write beyond its end.
-        let length = match pieces.last() {
-            Some(last) if pieces.len() == children.len() => last.slot + 1,
-            _ => ArrayRef::Raw(RawDoc::new(old.value)).len(),
+        let length = if pieces.len() == children.len() {
+            last_index + 1
+        } else {
+            ArrayRef::Raw(RawDoc::new(old.value)).len()
         };
-        let mut excerpt = vec![Bson::Null; length];
-        pieces.iter().zip(values).for_each(|(piece, value)| excerpt[piece.slot] = value);
-        Ok(Some((Bson::Array(excerpt), Excerpt { old, layout: Layout::Elements { pieces, length } })))
+        self.padding.set(self.padding.get() + last_index.saturating_sub(length));
+        let layout = Layout::Indexed { pieces, length };
+        Ok((self.padding.get() <= PADDING_MAX).then_some((Bson::Document(excerpt), Excerpt { old, layout })))
     }
 
     fn chosen<'a>(&self, children: &BTreeMap<String, UpdateNode>, old: RawElement<'a>) -> Decoded<'a> {
@@ -125,24 +137,18 @@ impl Excerpter<'_> {
         for (element, bytes) in parts(old) {
             for identifier in children.keys() {
                 if self.modifiers.array_filters.chooses_encoded(identifier, &element, self.cx)? {
-                    pieces.push(Piece { name: name_of(&element), slot: excerpt.len(), bytes, inner: None });
-                    excerpt.push(whole(&element));
+                    self.cx.memory.grow(size_of::<Piece<'_>>())?;
+                    pieces.push(Piece { name: name_of(&element), bytes, inner: None });
+                    excerpt.push(self.whole(&element)?);
                     break;
                 }
             }
         }
-        let layout = Layout::Elements { pieces, length: excerpt.len() };
-        Ok(Some((Bson::Array(excerpt), Excerpt { old, layout })))
+        Ok(Some((Bson::Array(excerpt), Excerpt { old, layout: Layout::Chosen(pieces) })))
     }
-}
 
-/// Whether the operator reads no element, and adds none that looks like a placeholder.
-fn only_moves_elements(operator: &Operator) -> bool {
-    match operator {
-        Operator::Push(push) => push
-            .unsorted_values()
-            .is_some_and(|values| !values.iter().any(|value| matches!(value, Bson::Timestamp(_)))),
-        other => matches!(other, Operator::Pop(_)),
+    fn whole(&self, part: &RawElement<'_>) -> Result<Bson> {
+        part.decode().map_or(Ok(Bson::Null), |value| self.cx.decode(&value))
     }
 }
 
@@ -160,10 +166,6 @@ fn name_of<'a>(part: &RawElement<'a>) -> &'a str {
     std::str::from_utf8(part.name).unwrap_or_default()
 }
 
-fn whole(part: &RawElement<'_>) -> Bson {
-    part.decode().map(|value| value.to_bson()).unwrap_or_default()
-}
-
 impl Excerpt<'_> {
     /// Appends the whole field, given the changed excerpt.
     pub(super) fn write(&self, changed: Bson, out: &mut Vec<u8>) -> Result<()> {
@@ -179,32 +181,25 @@ impl Excerpt<'_> {
                     push_field(&name, value, out)?;
                 }
             }
-            (Layout::Elements { pieces, length }, Bson::Array(mut elements)) => {
-                self.write_pieces(
-                    pieces,
-                    &mut |piece| elements.get_mut(piece.slot).map(std::mem::take),
-                    out,
-                )?;
-                for (position, element) in elements.into_iter().enumerate().skip(*length) {
-                    push_field(&position.to_string(), element, out)?;
+            (Layout::Indexed { pieces, length }, Bson::Document(mut elements)) => {
+                // An element that is unset becomes null.
+                let mut changed = |piece: &Piece<'_>| {
+                    Some(elements.get_mut(piece.name).map(std::mem::take).unwrap_or_default())
+                };
+                self.write_pieces(pieces, &mut changed, out)?;
+                let mut next = *length;
+                for (name, value) in elements {
+                    let Some(index) = element_index(&name).filter(|index| *index >= next) else { continue };
+                    (next..index).for_each(|gap| push_header(NULL_TAG, gap.to_string().as_bytes(), out));
+                    push_field(&name, value, out)?;
+                    next = index + 1;
                 }
             }
-            (Layout::Placeholders(old), Bson::Array(elements)) => {
-                let mut names = ElementNames::default();
-                for element in elements {
-                    let name = names.next_name();
-                    match element
-                        .as_timestamp()
-                        .and_then(|placeholder| old.get(placeholder.increment as usize))
-                    {
-                        Some(kept) => {
-                            push_header(kept.tag, name, out);
-                            out.extend_from_slice(kept.value);
-                        }
-                        None => push_field(&String::from_utf8_lossy(name), element, out)?,
-                    }
-                }
+            (Layout::Chosen(pieces), Bson::Array(elements)) => {
+                let mut elements = elements.into_iter();
+                self.write_pieces(pieces, &mut |_| elements.next(), out)?;
             }
+            (Layout::Spliced(splice), Bson::Array(_)) => splice.write(RawDoc::new(self.old.value), out)?,
             _ => unreachable!("no operator replaces a value of which it has an excerpt"),
         }
         out.push(0);

@@ -11,6 +11,7 @@
 mod add_to_set;
 mod arithmetic;
 mod array_filters;
+mod array_splice;
 mod assign;
 mod bit;
 mod excerpt;
@@ -46,7 +47,7 @@ use self::parse::Modifiers;
 pub use self::parse::OPERATORS;
 pub use self::reach::Reach;
 pub use self::stages::STAGES;
-use self::tree::Step;
+use self::tree::{Step, element_index};
 pub use self::upsert::has_equalities;
 
 /// A pipeline gets a document with more fields as a tree, in which it finds each field without a scan.
@@ -145,10 +146,10 @@ impl Update {
         positional: Option<&MatchDetails>,
         cx: &EvalContext,
     ) -> Result<Option<DocBuf>> {
-        match &self.form {
+        cx.briefly(|| match &self.form {
             Form::Replacement(new) => match canonical_bytes(old) {
                 Some(old) => replace_bytes(old, new.clone()),
-                None => replace(&old.to_document(), new.as_doc().to_document()),
+                None => replace(&cx.decode_document(old)?, cx.decode_document(new.as_doc())?),
             },
             Form::Pipeline(pipeline) => apply_pipeline(pipeline, old, cx),
             Form::Revert(edits) => {
@@ -164,7 +165,7 @@ impl Update {
                 }
                 _ => apply_modifiers(modifiers, old, positional, cx),
             },
-        }
+        })
     }
 
     /// As [`Update::apply`], but always on a decoded document. For the test that compares both implementations.
@@ -185,6 +186,10 @@ impl Update {
     /// Errors: those of [`Update::apply`], and `NotSingleValueField` (54) when the filter requires two values for a
     /// field.
     pub fn upsert_document(&self, filter: &Filter, new_id: Bson, cx: &EvalContext) -> Result<DocBuf> {
+        cx.briefly(|| self.upserted(filter, new_id, cx))
+    }
+
+    fn upserted(&self, filter: &Filter, new_id: Bson, cx: &EvalContext) -> Result<DocBuf> {
         let scope = match self.form {
             Form::Replacement(_) => upsert::Scope::IdOnly,
             Form::Modifiers { .. } | Form::Pipeline(_) | Form::Revert(_) => upsert::Scope::AllFields,
@@ -192,7 +197,7 @@ impl Update {
         let base = upsert::equality_fields(filter, scope)?;
         let id = base.get("_id").cloned();
         let mut document = match &self.form {
-            Form::Replacement(new) => with_id(id.as_ref(), new.as_doc().to_document())?,
+            Form::Replacement(new) => with_id(id.as_ref(), cx.decode_document(new.as_doc())?)?,
             Form::Pipeline(pipeline) => {
                 with_id(id.as_ref(), stages::run(pipeline, Row::Tree(base), cx)?.into_tree())?
             }
@@ -239,7 +244,7 @@ fn apply_modifiers(
     positional: Option<&MatchDetails>,
     cx: &EvalContext,
 ) -> Result<Option<DocBuf>> {
-    let mut document = old.to_document();
+    let mut document = cx.decode_document(old)?;
     let id = document.get("_id").cloned();
     let array_index = positional.and_then(|details| details.array_index);
     if !walk::apply(modifiers, &mut document, array_index, false, cx)? {
@@ -260,7 +265,7 @@ fn apply_to_fields(
 ) -> Result<Option<DocBuf>> {
     let array_index = positional.and_then(|details| details.array_index);
     let apply = |excerpter: Option<&Excerpter<'_>>| -> Result<Option<DocBuf>> {
-        let (mut document, excerpts) = splice::decode_fields(old, &modifiers.top_level, excerpter)?;
+        let (mut document, excerpts) = splice::decode_fields(old, &modifiers.top_level, excerpter, cx)?;
         let id = document.get("_id").cloned();
         if !walk::apply(modifiers, &mut document, array_index, false, cx)? {
             return Ok(None);
@@ -269,10 +274,18 @@ fn apply_to_fields(
         check_id(modifiers, id.as_ref(), &mut document)?;
         splice::replace_fields(old, &modifiers.top_level, document, &excerpts).map(Some)
     };
-    if old.bytes().len() >= LARGE_BYTES_MIN {
-        match apply(Some(&Excerpter { modifiers, array_index, cx })) {
+    // A far index makes a small array large.
+    let is_far =
+        |step: &Step| matches!(step, Step::Field(name) if element_index(&name.0) > Some(LARGE_BYTES_MIN));
+    let bytes_min = if modifiers.paths.iter().flatten().any(is_far) { 0 } else { LARGE_BYTES_MIN };
+    if old.bytes().len() >= bytes_min {
+        match cx
+            .briefly(|| apply(Some(&Excerpter { modifiers, array_index, bytes_min, padding: 0.into(), cx })))
+        {
             // Only whole values give the right message.
-            Err(error) if error.code != Code::STEP_LIMIT_EXCEEDED => cx.steps.check()?,
+            Err(error) if !matches!(error.code, Code::STEP_LIMIT_EXCEEDED | Code::EXCEEDED_MEMORY_LIMIT) => {
+                cx.steps.check()?
+            }
             outcome => return outcome,
         }
     }
@@ -291,8 +304,10 @@ fn apply_pipeline(pipeline: &Pipeline, old: DocRef<'_>, cx: &EvalContext) -> Res
         };
         return replace_bytes(raw, new);
     }
-    let old = old.to_document();
-    replace(&old, stages::run(pipeline, Row::Tree(old.clone()), cx)?.into_tree())
+    replace(
+        &cx.decode_document(old)?,
+        stages::run(pipeline, Row::Tree(cx.decode_document(old)?), cx)?.into_tree(),
+    )
 }
 
 fn copied(document: RawDoc<'_>) -> Row {

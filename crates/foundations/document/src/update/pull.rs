@@ -68,24 +68,24 @@ impl Pull {
     }
 
     /// Whether the element is to be removed. Also returns the element, because a filter needs it in a document of its
+    /// Whether an element goes. It is decoded only if a condition needs that.
+    pub(super) fn matches_encoded(&self, element: &Value<'_>, cx: &EvalContext) -> Result<bool> {
+        match (self, element) {
+            (Pull::Equal(values), _) => cx.step(1).map(|()| values.has(element)),
+            (Pull::Documents(filter), Value::Document(document)) => filter.matches(*document, cx),
+            (Pull::Documents(_), _) => Ok(false),
+            (Pull::Values(_), _) => cx.briefly(|| Ok(self.matches(cx.decode(element)?, cx)?.0)),
+        }
+    }
+
     /// own.
     fn matches(&self, element: Bson, cx: &EvalContext) -> Result<(bool, Bson)> {
-        let matches = match self {
-            Pull::Equal(values) => {
-                cx.step(1)?;
-                values.has(&Value::from(&element))
-            }
-            Pull::Documents(filter) => match &element {
-                Bson::Document(document) => filter.matches(DocRef::Tree(document), cx)?,
-                _ => false,
-            },
-            Pull::Values(filter) => {
-                let mut wrapped: Document = [(ELEMENT.to_owned(), element)].into_iter().collect();
-                let matches = filter.matches(DocRef::Tree(&wrapped), cx)?;
-                return Ok((matches, wrapped.remove(ELEMENT).unwrap_or(Bson::Null)));
-            }
+        let Pull::Values(filter) = self else {
+            return Ok((self.matches_encoded(&Value::from(&element), cx)?, element));
         };
-        Ok((matches, element))
+        let mut wrapped: Document = [(ELEMENT.to_owned(), element)].into_iter().collect();
+        let matches = filter.matches(DocRef::Tree(&wrapped), cx)?;
+        Ok((matches, wrapped.remove(ELEMENT).unwrap_or(Bson::Null)))
     }
 }
 

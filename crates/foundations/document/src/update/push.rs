@@ -1,5 +1,7 @@
 //! `$push`: inserts values into an array, then sorts and truncates it.
 
+use std::ops::Range;
+
 use base::{Error, Result};
 use bson::{Bson, Document};
 
@@ -41,9 +43,22 @@ impl Push {
         self.position.is_none() && self.sort.is_none()
     }
 
-    /// The values, unless it sorts the array.
-    pub(super) fn unsorted_values(&self) -> Option<&[Bson]> {
-        self.sort.is_none().then_some(&self.values[..])
+    /// Where the values go in an array of this length, the values, and the positions that stay afterwards. `None` if it sorts or adds nothing.
+    pub(super) fn insertion(&self, length: usize) -> Option<(usize, &[Bson], Range<usize>)> {
+        let window = self.window(length + self.values.len());
+        (self.sort.is_none() && !self.values.is_empty())
+            .then(|| (insert_position(self.position, length), &self.values[..], window))
+    }
+
+    fn window(&self, length: usize) -> Range<usize> {
+        let kept = self
+            .slice
+            .map_or(usize::MAX, |slice| usize::try_from(slice.unsigned_abs()).unwrap_or(usize::MAX));
+        if self.slice.is_some_and(i64::is_negative) {
+            length.saturating_sub(kept)..length
+        } else {
+            0..kept.min(length)
+        }
     }
 
     /// An absent field counts as an empty array.
@@ -78,14 +93,9 @@ impl Push {
         if let Some(order) = &self.sort {
             order.sort(elements, cx)?;
         }
-        if let Some(slice) = self.slice {
-            let keep = usize::try_from(slice.unsigned_abs()).unwrap_or(usize::MAX);
-            if slice >= 0 {
-                elements.truncate(keep);
-            } else {
-                elements.drain(..elements.len().saturating_sub(keep));
-            }
-        }
+        let window = self.window(elements.len());
+        elements.truncate(window.end);
+        elements.drain(..window.start);
         Ok(())
     }
 }

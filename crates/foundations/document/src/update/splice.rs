@@ -60,19 +60,20 @@ pub(super) fn decode_fields<'a>(
     old: RawDoc<'a>,
     names: &BTreeSet<String>,
     excerpter: Option<&Excerpter<'_>>,
+    cx: &EvalContext,
 ) -> Result<(Document, Excerpts<'a>)> {
     let (mut document, mut excerpts) = (Document::new(), Excerpts::new());
     let mut elements = old.iter();
     while let Some(element) = elements.next_element() {
         let Some(name) = name_of(&element) else { continue };
         if (names.contains(name) || name == "_id")
+            && !document.contains_key(name)
             && let Some(value) = element.decode()
         {
-            let excerpter = excerpter.filter(|_| !document.contains_key(name));
             let (part, excerpt) =
                 excerpter.map_or(Ok(None), |excerpter| excerpter.of_field(name, element))?.unzip();
             excerpts.extend(excerpt.map(|excerpt| (name, excerpt)));
-            document.entry(name).or_insert_with(|| part.unwrap_or_else(|| value.to_bson()));
+            document.insert(name, part.map_or_else(|| cx.decode(&value), Ok)?);
         }
     }
     Ok((document, excerpts))

@@ -15,7 +15,7 @@ use crate::display;
 use crate::value::Value;
 
 /// Most nulls that are added by writing beyond the end of an array.
-const PADDING_MAX: usize = 1_500_000;
+pub(super) const PADDING_MAX: usize = 1_500_000;
 
 /// Applies the update in place. Returns whether it changed anything. After an error, the document must be discarded.
 pub(super) fn apply(
@@ -154,6 +154,8 @@ impl Walk<'_> {
                             format!("can't backfill more than {PADDING_MAX} elements"),
                         ));
                     }
+                    self.site.cx.memory.grow((index - elements.len()) * size_of::<Bson>())?;
+                    elements.reserve(index + 1 - elements.len());
                     elements.resize(index, Bson::Null);
                     elements.push(new);
                     self.changed = true;

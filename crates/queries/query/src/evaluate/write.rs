@@ -65,7 +65,8 @@ pub(super) fn evaluate(
     // The timestamp differs between the commands of a shard, and the hash range between the shards of a collection.
     let eval = EvalContext::new(cx.now, cx.command_timestamp)
         .with_seed(state.hash_range.first)
-        .with_variables(request.variables.clone());
+        .with_variables(request.variables.clone())
+        .with_budget_of_variables();
     let eval = match &cx.interrupt {
         Some(interrupt) => eval.with_interrupt(interrupt.clone()),
         None => {
