@@ -16,7 +16,7 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 use crate::credential::{expiry_s, read, read_authorities};
 use crate::nodes::{cannot_use, optional_client_check};
 use crate::provider::provider;
-use crate::{Credential, Fingerprint, Result, Stream, starts_tls};
+use crate::{Credential, Fingerprint, Result, Stream, starts_tls, unsupported};
 
 /// How long a client may take for its first bytes and the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -137,7 +137,8 @@ impl ClientAcceptor {
     }
 
     /// Performs the handshake, if the client begins one. Fails if it takes too long, if the client has no TLS and needs
-    /// it, or if it sends a certificate that is not trusted.
+    /// it, or if it sends a certificate that is not trusted. The kind is `Unsupported` if the operator should
+    /// replace that certificate.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Accepted> {
         let accepted = async {
             if !starts_tls(&stream).await? {
@@ -148,7 +149,10 @@ impl ClientAcceptor {
             }
             let loaded = self.config.load_full();
             let loaded = loaded.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
-            let stream = TlsAcceptor::from(loaded.config.clone()).accept(stream).await?;
+            let stream = TlsAcceptor::from(loaded.config.clone()).accept(stream).await.map_err(|error| {
+                unsupported::explain_handshake(&error)
+                    .map_or(error, |reason| io::Error::new(io::ErrorKind::Unsupported, reason))
+            })?;
             let certificate = stream.get_ref().1.peer_certificates().and_then(<[CertificateDer<'_>]>::first);
             let certificate = certificate.map(|certificate| certificate.to_vec());
             Ok(Accepted { stream: Stream::Tls(Box::new(TlsStream::Server(stream))), certificate })

@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use crate::provider::provider;
-use crate::{Error, Result};
+use crate::{Error, Result, unsupported};
 
 /// For how long a new certificate is valid. Nodes renew theirs when half of that is left.
 pub(crate) const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
@@ -107,9 +107,12 @@ impl Credential {
         if self.chain.is_empty() {
             return Err(Error("there is no certificate".to_owned()));
         }
-        CertifiedKey::from_der(self.chain.clone(), self.key.clone_key(), provider())
-            .map(Arc::new)
-            .map_err(|error| Error::new("the certificate and the private key cannot be used", error))
+        CertifiedKey::from_der(self.chain.clone(), self.key.clone_key(), provider()).map(Arc::new).map_err(
+            |error| match unsupported::explain(&self.chain, &[]) {
+                Some(reason) => Error(reason),
+                None => Error::new("the certificate and the private key cannot be used", error),
+            },
+        )
     }
 }
 
@@ -148,7 +151,11 @@ pub fn certificates_from_pem(text: &[u8]) -> Result<Vec<CertificateDer<'static>>
 /// The authorities in a PEM file, at least one.
 pub(crate) fn read_authorities(path: &Path) -> Result<RootCertStore> {
     let wrong = |error: Error| Error::new(&path.display().to_string(), error);
-    trusted(&certificates_from_pem(&read(path)?).map_err(wrong)?).map_err(wrong)
+    let listed = certificates_from_pem(&read(path)?).map_err(wrong)?;
+    match unsupported::explain_authorities(&listed) {
+        Some(reason) => Err(wrong(Error(reason))),
+        None => trusted(&listed).map_err(wrong),
+    }
 }
 
 /// The authorities that are trusted.

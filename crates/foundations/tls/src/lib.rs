@@ -18,6 +18,7 @@ mod provider;
 mod stream;
 
 // Certificates, and how they are checked.
+mod unsupported;
 mod credential;
 mod system;
 mod invitation;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme};
 
-use crate::Fingerprint;
 use crate::credential::validity;
 use crate::provider::provider;
+use crate::{Fingerprint, unsupported};
 
 /// Which authorities may have signed the certificate.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(crate) enum Trust {
     Anyone,
 }
 
-/// Checks a certificate. In all cases, the server must have the private key of the certificate.
+/// Checks a certificate. Unless anyone is trusted, the server must have the private key of the certificate.
 #[derive(Debug)]
 pub(crate) struct ServerCheck {
     pub(crate) trust: Trust,
@@ -40,6 +40,15 @@ fn not_invited() -> Error {
     Error::Other(OtherError(Arc::new(crate::Error(message.to_owned()))))
 }
 
+/// Says why a certificate fails that drivers accept.
+fn explained(error: Error, chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> Error {
+    let Some(reason) = unsupported::explain(chain, authorities) else { return error };
+    let message = format!(
+        "{reason}. Or add tlsAllowInvalidCertificates=true, which encrypts the connection, but does not check the server"
+    );
+    Error::Other(OtherError(Arc::new(crate::Error(message))))
+}
+
 fn check_dates(certificate: &[u8], now: UnixTime) -> Result<(), CertificateError> {
     let valid = validity(certificate).ok_or(CertificateError::BadEncoding)?;
     match now.as_secs().cast_signed() {
@@ -49,15 +58,14 @@ fn check_dates(certificate: &[u8], now: UnixTime) -> Result<(), CertificateError
     }
 }
 
-impl ServerCertVerifier for ServerCheck {
-    fn verify_server_cert(
+impl ServerCheck {
+    fn check(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
+    ) -> Result<(), Error> {
         let signed = |roots: &RootCertStore| {
             let parsed = ParsedCertificate::try_from(certificate)?;
             let algorithms = provider().signature_verification_algorithms.all;
@@ -78,7 +86,38 @@ impl ServerCertVerifier for ServerCheck {
         if self.checks_name {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, server_name)?;
         }
-        Ok(ServerCertVerified::assertion())
+        Ok(())
+    }
+
+    /// A signature proves nothing if any certificate will do. Without it, keys and versions work that the library lacks.
+    fn check_signature(
+        &self,
+        certificate: &CertificateDer<'_>,
+        verify: impl FnOnce(&WebPkiSupportedAlgorithms) -> Result<HandshakeSignatureValid, Error>,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        match self.trust {
+            Trust::Anyone => Ok(HandshakeSignatureValid::assertion()),
+            _ => verify(&provider().signature_verification_algorithms)
+                .map_err(|error| explained(error, std::slice::from_ref(certificate), &[])),
+        }
+    }
+}
+
+impl ServerCertVerifier for ServerCheck {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let checked = self.check(certificate, intermediates, server_name, now);
+        checked.map(|()| ServerCertVerified::assertion()).map_err(|error| {
+            let authorities =
+                if let Trust::Listed(_, listed) = &self.trust { listed.as_slice() } else { &[] };
+            explained(error, &[std::slice::from_ref(certificate), intermediates].concat(), authorities)
+        })
     }
 
     fn verify_tls12_signature(
@@ -87,8 +126,9 @@ impl ServerCertVerifier for ServerCheck {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &provider().signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
+        self.check_signature(certificate, |algorithms| {
+            verify_tls12_signature(message, certificate, signature, algorithms)
+        })
     }
 
     fn verify_tls13_signature(
@@ -97,11 +137,14 @@ impl ServerCertVerifier for ServerCheck {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &provider().signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
+        self.check_signature(certificate, |algorithms| {
+            verify_tls13_signature(message, certificate, signature, algorithms)
+        })
     }
 
+    /// Without the last one, a server with such a key would end the handshake before it shows its certificate.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
+        let supported = provider().signature_verification_algorithms.supported_schemes();
+        [supported, vec![SignatureScheme::ECDSA_NISTP521_SHA512]].concat()
     }
 }
