@@ -44,7 +44,7 @@ def test_servers_that_differ_and_failures_that_last(processes, source, bucket):
         done = backup.run("create", source)
         assert (done.returncode, done.stderr) == (0, "")
     bucket.obeys_conditions = False
-    backup.fails(0, "ignores If-None-Match", "create", source)
+    backup.fails(0, "ignores or refuses If-None-Match", "create", source)
     for status, code in ((403, "InvalidAccessKeyId"), (404, "NoSuchBucket")):
         bucket.override = lambda _request, status=status, code=code: error(status, code)
         backup.fails(1, code, "create", source, "--follow")

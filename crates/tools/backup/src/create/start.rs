@@ -306,7 +306,7 @@ async fn take_over<'w>(
     let probe = Head { wall_ms: writer.wall_ms() + 1, ..writer.head(true) };
     if writer.files.create(HEAD, document::record::to_vec(&probe).into()).await?.is_some() {
         progress.say(format!(
-            "{} ignores If-None-Match: never run 'create' or 'prune' while another one runs",
+            "{} ignores or refuses If-None-Match: never run 'create' or 'prune' while another one runs",
             location.name
         ));
     }

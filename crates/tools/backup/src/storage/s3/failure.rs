@@ -83,6 +83,11 @@ impl Failure {
         is_elsewhere.then(|| self.element("Region").filter(|region| is_name(region)).unwrap_or("us-east-1"))
     }
 
+    /// Whether the server does not implement a header of the request.
+    pub(super) fn is_unsupported(&self) -> bool {
+        self.status == Some(501) || self.code() == "NotImplemented"
+    }
+
     /// Whether it may be from a server that does not know the header of a checksum.
     pub(super) fn may_refuse_checksums(&self) -> bool {
         matches!(self.status, Some(400 | 501)) && !self.may_pass(true)

@@ -43,6 +43,8 @@ struct Client {
     settings: AmazonS3Builder,
     /// Object Lock needs a checksum with each upload, and some servers refuse it.
     sends_checksums: bool,
+    /// Some servers refuse `If-None-Match`. They are then used like those that ignore it.
+    sends_conditions: bool,
 }
 
 type Reply<T> = std::result::Result<T, Failure>;
@@ -52,16 +54,26 @@ impl Client {
         let builder = settings.clone();
         let builder =
             if sends_checksums { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder };
-        Ok(Client { store: builder.build()?, settings, sends_checksums })
+        Ok(Client { store: builder.build()?, settings, sends_checksums, sends_conditions: true })
     }
 
-    /// One that may not meet this failure.
-    fn adapted_to(self, failure: &Failure) -> Option<Client> {
-        match failure.other_region() {
-            Some(region) => Client::new(self.settings.with_region(region), self.sends_checksums).ok(),
-            None if failure.may_refuse_checksums() => Client::new(self.settings, !self.sends_checksums).ok(),
-            None => None,
+    /// Those that may not meet this failure, the most similar first.
+    fn adapted_to(self, failure: &Failure) -> Vec<Client> {
+        let rebuilt = |settings, sends_checksums| {
+            let client = Client::new(settings, sends_checksums).ok()?;
+            Some(Client { sends_conditions: self.sends_conditions, ..client })
+        };
+        if let Some(region) = failure.other_region() {
+            return Vec::from_iter(rebuilt(self.settings.clone().with_region(region), self.sends_checksums));
         }
+        let other =
+            failure.may_refuse_checksums().then(|| rebuilt(self.settings.clone(), !self.sends_checksums));
+        let mut adapted = Vec::from_iter(other.flatten());
+        if self.sends_conditions && failure.is_unsupported() {
+            let conditional = [self.clone()].into_iter().chain(adapted.clone());
+            adapted.extend(conditional.map(|client| Client { sends_conditions: false, ..client }));
+        }
+        adapted
     }
 }
 
@@ -94,21 +106,21 @@ impl Bucket {
         Path::parse(format!("{}/{name}", self.prefix)).map_err(|error| Error::damaged(name, error))
     }
 
-    /// Sends a request, and once more if the server needs other settings.
+    /// Sends a request, and again if the server needs other settings.
     async fn send<'r, T>(
         &self,
         (verb, name): (&str, &str),
-        request: impl Fn(AmazonS3) -> BoxFuture<'r, Reply<T>>,
+        request: impl Fn(Client) -> BoxFuture<'r, Reply<T>>,
     ) -> Result<T> {
-        let store = self.client.lock().store.clone();
-        let mut reply = request(store).await;
-        let adapted = reply.as_ref().err().and_then(|failure| self.client.lock().clone().adapted_to(failure));
-        if let Some(adapted) = adapted {
-            match request(adapted.store.clone()).await {
+        let client = self.client.lock().clone();
+        let mut reply = request(client.clone()).await;
+        for adapted in reply.as_ref().err().map(|failure| client.adapted_to(failure)).unwrap_or_default() {
+            match request(adapted.clone()).await {
                 Ok(done) => (*self.client.lock(), reply) = (adapted, Ok(done)),
                 Err(failure) if failure.may_pass(false) => reply = Err(failure),
-                Err(_) => {}
+                Err(_) => continue,
             }
+            break;
         }
         let has_worked = self.has_worked.fetch_or(reply.is_ok(), Relaxed);
         reply.map_err(|failure| {
@@ -126,7 +138,8 @@ impl Bucket {
     /// Returns false if the mode has kept it from writing.
     async fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<bool> {
         let (path, bytes, mode) = (&self.path(name)?, &bytes, &mode);
-        let put = |store: AmazonS3| async move {
+        let put = |Client { store, sends_conditions, .. }| async move {
+            let mode = if sends_conditions { mode } else { &PutMode::Overwrite };
             let put = store.put_opts(path, bytes.clone().into(), mode.clone().into());
             match timeout(time_for(bytes.len() as u64), put).await?.map_err(Failure::from) {
                 // The library also takes 409 for this, which only says that two requests have met.
@@ -134,7 +147,7 @@ impl Bucket {
                 written => written.map(|_| true),
             }
         };
-        self.send(("written", name), |store| put(store).boxed()).await
+        self.send(("written", name), |client| put(client).boxed()).await
     }
 }
 
@@ -151,13 +164,13 @@ impl Storage for Bucket {
     fn read<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>>> {
         async move {
             let path = &self.path(name)?;
-            let get = |store: AmazonS3| async move {
+            let get = |Client { store, .. }| async move {
                 let Some(file) = if_found(timeout(REPLY_TIME_MAX, store.get(path)).await?)? else {
                     return Ok(None);
                 };
                 Ok(Some(timeout(time_for(file.meta.size), file.bytes()).await??))
             };
-            self.send(("read", name), |store| get(store).boxed()).await
+            self.send(("read", name), |client| get(client).boxed()).await
         }
         .boxed()
     }
@@ -173,10 +186,10 @@ impl Storage for Bucket {
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         async move {
             let path = &self.path(name)?;
-            let delete = |store: AmazonS3| async move {
+            let delete = |Client { store, .. }| async move {
                 if_found(timeout(REPLY_TIME_MAX, store.delete(path)).await?).map(drop)
             };
-            self.send(("removed", name), |store| delete(store).boxed()).await
+            self.send(("removed", name), |client| delete(client).boxed()).await
         }
         .boxed()
     }
@@ -190,7 +203,7 @@ impl Storage for Bucket {
         async move {
             let (prefix, files) = (&self.path(folder)?, &Mutex::new(Vec::new()));
             let offset = &Mutex::new((!after.is_empty()).then(|| self.path(after)).transpose()?);
-            let list = |store: AmazonS3| async move {
+            let list = |Client { store, .. }| async move {
                 let mut listed = match &*offset.lock() {
                     None => store.list(Some(prefix)),
                     Some(offset) => store.list_with_offset(Some(prefix), offset),
@@ -210,7 +223,7 @@ impl Storage for Bucket {
             };
             loop {
                 let before = offset.lock().clone();
-                match self.send(("listed", folder), |store| list(store).boxed()).await {
+                match self.send(("listed", folder), |client| list(client).boxed()).await {
                     // A long listing would never end if each failed page made it begin again.
                     Err(Error::Outage(_)) if *offset.lock() > before => {}
                     listed => break listed?,
