@@ -1,7 +1,7 @@
 # Alerting rules for PSDB, described in docs/operate/MONITORING.md.
 #
 # They expect one scrape job for each cluster. Each node reports the cluster as it sees it, and the worst view counts.
-# PsdbNodeDown has the name of the job: change it if yours is not "psdb".
+# PsdbNodeDown and PsdbAllNodesDown have the name of the job: change it if yours is not "psdb".
 groups:
   - name: psdb
     rules:
@@ -11,6 +11,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Prometheus cannot reach the node. Start it, or check the network.
+      # The other critical rules need the figures of a node. Service discovery may drop the targets of stopped nodes.
+      - alert: PsdbAllNodesDown
+        expr: max by (job) (max_over_time(up{job="psdb"}[1d])) unless max by (job) (up{job="psdb"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot reach any node. Start them, or check the network.
       - alert: PsdbNodeNotReady
         expr: psdb_ready == 0
         for: 5m

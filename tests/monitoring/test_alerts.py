@@ -13,6 +13,7 @@ GOOD_MINUTES = 40
 # For each alert: the minutes after which it fires, and a good and a bad value of its metrics. The time of promtool begins at 0.
 FAULTS = {
     "PsdbNodeDown": (2, {"up": (1, 0)}),
+    "PsdbAllNodesDown": (2, {"up": (1, 0)}),
     "PsdbNodeNotReady": (5, {"psdb_ready": (1, 0)}),
     "PsdbShardsUnavailable": (2, {"psdb_cluster_shards_unavailable": (0, 1)}),
     "PsdbCatalogUnavailable": (2, {"psdb_cluster_catalog_has_majority": (1, 0)}),
@@ -48,7 +49,7 @@ def scenario(alert, minutes, metrics, fires=True):
         return {"expr": expression, "eval_time": f"{minute}m", "exp_samples": [{"labels": "{}", "value": count}]}
 
     inputs = [series(name, "a", good, bad) for name, (good, bad) in metrics.items()]
-    inputs += [series(name, "b", good, bad if "_time_" in name else good) for name, (good, bad) in metrics.items()]
+    inputs += [series(name, "b", good, bad if "_time_" in name or fires and alert == "PsdbAllNodesDown" else good) for name, (good, bad) in metrics.items()]
     checks = [firing(GOOD_MINUTES + minutes - 1, 0), firing(GOOD_MINUTES + minutes, int(fires))]
     return {"interval": "1m", "input_series": inputs, "promql_expr_test": checks}
 
@@ -57,6 +58,8 @@ def test_each_alert_fires_once_its_fault_has_lasted(tmp_path):
     assert re.findall(r"alert: (\w+)", RULES.read_text()) == list(FAULTS)
     tests = [scenario(alert, *fault) for alert, fault in FAULTS.items()]
     tests.append(scenario("PsdbNoLossSurvived", 15, {"psdb_cluster_losses_survived": (0, 0), "psdb_cluster_nodes": (2, 2)}, fires=False))
+    tests.append(scenario("PsdbAllNodesDown", 2, {"up": (1, 0)}, fires=False))
+    tests.append(scenario("PsdbAllNodesDown", 2, {"up": (1, "stale")}))
     tests.append(scenario("PsdbShardsUnavailable", 2, {"psdb_cluster_shards_unavailable": ("NaN", 1)}))
     tests.append(scenario("PsdbWitnessLogFilling", 1, {"psdb_witness_log_entries": (25, 26), "psdb_witness_log_limit_entries": (100, 100)}))
     file = tmp_path / "tests.yml"

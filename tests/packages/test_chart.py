@@ -112,7 +112,7 @@ def test_wrong_values_are_refused(values: dict, reason: str) -> None:
 
 @pytest.mark.parametrize("release", ["psdb", "a" * 53])
 def test_a_witness_is_small_and_apart_and_outdates_no_pod(release: str) -> None:
-    plain = {"replicas": 2, "zones": ["a", "b"], "env": {"PSDB_CACHE_BYTES": "1GiB"}, "nodeSelector": {"pool": "db"}}
+    plain = {"replicas": 2, "zones": ["a", "b"], "zoneSpread": "required", "env": {"PSDB_CACHE_BYTES": "1GiB"}, "nodeSelector": {"pool": "db"}}
     values = plain | {"witness": {"enabled": True, "zone": "c"}}
     own, others = (render(values, release, "--show-only", f"templates/{name}.yaml") for name in ("witness", "statefulset"))
     assert others["StatefulSet"]["spec"] == render(plain, release)["StatefulSet"]["spec"]
@@ -125,6 +125,16 @@ def test_a_witness_is_small_and_apart_and_outdates_no_pod(release: str) -> None:
     node = tomllib.loads(objects["ConfigMap"]["data"]["psdb.toml"])["nodes"][-1]
     assert (node["roles"], node["advertise"]) == (["witness"], f"{name}-0.{name}.{NAMESPACE}.svc.cluster.local")
     assert "witness" not in notes(values)
+
+
+def test_no_copy_may_run_in_the_zone_of_the_witness() -> None:
+    required, pool = "requiredDuringSchedulingIgnoredDuringExecution", {"key": "pool", "operator": "Exists"}
+    outside = {"key": "topology.kubernetes.io/zone", "operator": "NotIn", "values": ["c"]}
+    own = {"nodeAffinity": {required: {"nodeSelectorTerms": [{"matchExpressions": [pool]}] * 2}}}
+    for values, expected in [({}, [[outside]]), ({"zones": ["a", "b"]}, [[outside]]), ({"affinity": own}, [[pool, outside]] * 2)]:
+        objects = render(values | {"replicas": 2, "witness": {"enabled": True, "zone": "c"}}, "db", "--show-only", "templates/statefulset.yaml")
+        terms = objects["StatefulSet"]["spec"]["template"]["spec"]["affinity"]["nodeAffinity"][required]["nodeSelectorTerms"]
+        assert [term["matchExpressions"] for term in terms] == expected
 
 
 def test_pods_get_their_zones() -> None:

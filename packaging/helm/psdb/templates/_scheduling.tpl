@@ -24,28 +24,26 @@ topologySpreadConstraints:
         {{- include "psdb.selector" . | nindent 8 }}
   {{- end }}
 {{- end }}
+{{- $onOtherMachine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "psdb.selector" . | fromYaml)) }}
+{{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $onOtherMachine)) }}
+{{- $affinity := deepCopy (.Values.affinity | default (dict "podAntiAffinity" $apart)) }}
+{{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $choosesZones := and $usesList (not (hasKey $affinity "nodeAffinity")) }}
+{{- if $choosesZones }}
+{{- $term := dict "matchExpressions" (list (dict "key" $key "operator" "In" "values" (uniq .Values.zones))) }}
+{{- $preferred := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "preference" $term)) }}
+{{- $_ := set $affinity "nodeAffinity" (ternary (dict $required (dict "nodeSelectorTerms" (list $term))) $preferred $isRequired) }}
+{{- end }}
+{{- /* With a copy in the witness's zone, the loss of that zone would take two of three votes. Terms are alternatives, so each gets the rule. */}}
+{{- if and (not .isWitness) (include "psdb.witness" .) (not (and $choosesZones $isRequired)) }}
+{{- with .Values.witness.zone }}
+{{- $outside := dict "key" $key "operator" "NotIn" "values" (list .) }}
+{{- $nodes := $affinity.nodeAffinity | default dict }}
+{{- $terms := dig $required "nodeSelectorTerms" (list dict) $nodes }}
+{{- range $terms }}{{ $_ := set . "matchExpressions" (append (.matchExpressions | default list) $outside) }}{{ end }}
+{{- $_ := set $affinity "nodeAffinity" (set $nodes $required (dict "nodeSelectorTerms" $terms)) }}
+{{- end }}
+{{- end }}
 affinity:
-  {{- with .Values.affinity }}
-  {{- toYaml . | nindent 2 }}
-  {{- else }}
-  podAntiAffinity:
-    preferredDuringSchedulingIgnoredDuringExecution:
-      - weight: 100
-        podAffinityTerm:
-          topologyKey: kubernetes.io/hostname
-          labelSelector:
-            matchLabels:
-              {{- include "psdb.selector" . | nindent 14 }}
-  {{- end }}
-  {{- if and $usesList (not (hasKey (.Values.affinity | default dict) "nodeAffinity")) }}
-  {{- $term := dict "matchExpressions" (list (dict "key" $key "operator" "In" "values" (uniq .Values.zones))) }}
-  nodeAffinity:
-    {{- if $isRequired }}
-    requiredDuringSchedulingIgnoredDuringExecution:
-      nodeSelectorTerms: [{{ toJson $term }}]
-    {{- else }}
-    preferredDuringSchedulingIgnoredDuringExecution:
-      - {weight: 100, preference: {{ toJson $term }}}
-    {{- end }}
-  {{- end }}
+  {{- toYaml $affinity | nindent 2 }}
 {{- end }}
