@@ -163,6 +163,9 @@ pub(super) struct Arguments {
     /// Most simultaneous connections of clients [default: 65536].
     #[arg(long, env = "PSDB_MAX_CONNECTIONS", value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
+    /// How long a stopping node waits for its clients to use other nodes. A second signal ends the wait [default: 15].
+    #[arg(long, env = "PSDB_STOP_GRACE_SECONDS", value_name = "SECONDS")]
+    stop_grace_seconds: Option<u16>,
     /// Free disk space below which the node transfers its primaries and only deletes and drops [default: 1 GiB].
     #[arg(long, env = "PSDB_DISK_RESERVE_BYTES", value_name = "SIZE", value_parser = crate::size::bytes)]
     disk_reserve_bytes: Option<u64>,
@@ -283,6 +286,7 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         cache_bytes: arguments.cache_bytes,
         request_memory: arguments.request_memory,
         max_connections: arguments.max_connections.map(|number| number as usize),
+        stop_grace_seconds: arguments.stop_grace_seconds,
         insecure: arguments.insecure,
         without: arguments.without,
         security: server::SecurityOptions {
@@ -332,6 +336,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     main(&options(arguments)?).map_err(|failure| {
         let message = match &failure {
             server::Failure::Options(_) => format!("{failure}{}", environment_note()),
+            server::Failure::Name(_) => failure.to_string(),
             // The error was already logged.
             _ => String::new(),
         };

@@ -6,11 +6,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-use crate::address::{own_address, peer_port};
-
-/// Longest host name, and longest part of one.
-const NAME_BYTES_MAX: usize = 253;
-const LABEL_BYTES_MAX: usize = 63;
+use crate::address::{is_host_name, own_address, peer_port, with_port};
+use crate::memory::read;
 
 /// What the operator has chosen with `--advertise` or `--advertise-client`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,21 +43,6 @@ impl FromStr for Advertise {
     }
 }
 
-fn is_host_name(text: &str) -> bool {
-    let text = text.strip_suffix('.').unwrap_or(text);
-    let is_label = |label: &str| {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-        (1..=LABEL_BYTES_MAX).contains(&label.len())
-            && label.bytes().all(is_allowed)
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
-    // Resolvers read a name like "0" as an address.
-    let is_number =
-        text.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
-    text.len() <= NAME_BYTES_MAX && text.split('.').all(is_label) && !is_number
-}
-
 impl Advertise {
     /// The host as a certificate has it.
     fn name(&self) -> String {
@@ -79,10 +61,6 @@ impl Advertise {
             None => (self.at(clients), self.at(peers)),
         }
     }
-}
-
-fn with_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// Where others reach a node.
@@ -141,7 +119,6 @@ impl Published {
 
 /// The address of this machine that others are most likely to reach, for a listener on all addresses (`any`).
 fn machine_address(any: IpAddr, others: &[String]) -> IpAddr {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     // A listener on `::` accepts IPv4 too.
     let is_usable =
         |ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified() && (ip.is_ipv4() || any.is_ipv6());
@@ -157,11 +134,15 @@ fn machine_address(any: IpAddr, others: &[String]) -> IpAddr {
         .unwrap_or(loopback)
 }
 
-/// The IPv4 address of the interface with the default route, or else of any interface but loopback, from Linux's
-/// tables of addresses and routes.
-fn main_ipv4(fib_trie: &str, routes: &str) -> Option<Ipv4Addr> {
-    let mut own: Vec<Ipv4Addr> = Vec::new();
-    let mut leaf = None;
+/// The machine's IPv4 address if it has only one besides loopback, as a container does.
+pub(crate) fn only_address() -> Option<IpAddr> {
+    let own = own_ipv4(&read("/proc/net/fib_trie"));
+    own.first().filter(|first| own.iter().all(|other| other == *first)).map(|only| IpAddr::from(*only))
+}
+
+/// The addresses other than loopback in Linux's table. It may list one several times.
+fn own_ipv4(fib_trie: &str) -> Vec<Ipv4Addr> {
+    let (mut own, mut leaf) = (Vec::new(), None);
     for line in fib_trie.lines().map(str::trim) {
         match line.strip_prefix("|-- ") {
             Some(address) => leaf = address.parse::<Ipv4Addr>().ok(),
@@ -169,6 +150,13 @@ fn main_ipv4(fib_trie: &str, routes: &str) -> Option<Ipv4Addr> {
             None => {}
         }
     }
+    own
+}
+
+/// The IPv4 address of the interface with the default route, or else of any interface but loopback, from Linux's
+/// tables of addresses and routes.
+fn main_ipv4(fib_trie: &str, routes: &str) -> Option<Ipv4Addr> {
+    let own = own_ipv4(fib_trie);
     let number = |hex: &str| u32::from_str_radix(hex, 16).ok().map(u32::from_be);
     let routes = routes.lines().filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();

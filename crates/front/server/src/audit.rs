@@ -21,7 +21,7 @@ pub(crate) fn open(settings: &Settings) -> Result<Option<AuditLog>, Failure> {
     })
 }
 
-/// Handles SIGHUP, and SIGUSR1 as `mongod` does, until the task is aborted. Without an audit log, SIGHUP ends the process as usual.
+/// Handles SIGHUP, and SIGUSR1 as `mongod` does, until the task is aborted.
 pub(crate) async fn reopen_on_signals(log: AuditLog) {
     let follow = async |kind| match signal(kind) {
         Ok(mut signals) => {

@@ -18,7 +18,9 @@ pub(crate) fn check(path: &Path) -> Result<(), Failure> {
 
 /// Replaces the file. A failure is only logged, because the node itself does not need it.
 pub(crate) fn write(path: &Path, certificates: &str) {
-    if let Err(error) = Draft::write(path, certificates, READABLE_BY_ALL).and_then(Draft::replace) {
+    if let Err(error) =
+        storage::blocking(|| Draft::write(path, certificates, READABLE_BY_ALL).and_then(Draft::replace))
+    {
         tracing::error!(%error, "cannot write {}; 'psdb node ca' prints what belongs there", path.display());
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Certificates {
     pub(crate) authorities_file: Option<PathBuf>,
     /// What was last issued.
     pub(crate) issued: Mutex<Option<Issued>>,
+    /// When the certificates in the files of the options expire, as they were last read.
+    pub(crate) file_expiries: Mutex<Vec<wire::CertificateExpiry>>,
 }
 
 /// A certificate, and the [`catalog::Trust::version`] of its authority.
@@ -128,17 +130,16 @@ fn install(
 }
 
 impl Certificates {
-    /// Applies what the catalog says: renews the certificate if necessary, and sets who may connect.
+    /// Applies what the catalog says: renews the certificate if necessary, and sets who may connect. Only one task calls it at a time.
     pub(crate) fn apply(&self, catalog: &Catalog) -> Result<(), Failure> {
         let trust = catalog.trust();
         if let Some(record) = trust.authority() {
-            let mut issued = self.issued.lock();
             let is_current = |issued: &Issued| {
                 issued.version == trust.version
                     && !issued.credential.is_due(now_s())
                     && issued.at.elapsed() < USE_MAX
             };
-            if !issued.as_ref().is_some_and(is_current) {
+            if !self.issued.lock().as_ref().is_some_and(is_current) {
                 let authority = endorsed(trust, record).map_err(failure)?;
                 let credential = self.issue(&authority, trust).map_err(failure)?;
                 let authorities = trust.published().map(|record| record.certificate.bytes.clone());
@@ -147,7 +148,7 @@ impl Certificates {
                 if let Some(path) = &self.authorities_file {
                     authorities_file::write(path, &certificates_to_pem(&authorities));
                 }
-                *issued = Some(Issued { credential, version: trust.version, at: Instant::now() });
+                *self.issued.lock() = Some(Issued { credential, version: trust.version, at: Instant::now() });
                 tracing::info!("this node has a new certificate");
             }
         }

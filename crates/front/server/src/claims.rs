@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::{Code, Error};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rpc::Call;
 use serde::{Deserialize, Serialize};
 use storage::{DataDirectory, Fault};
@@ -70,7 +70,7 @@ impl Claims {
 
     /// Opens a claim, unless its cluster is known. It holds for this process even if it cannot be saved.
     pub(crate) fn open(&self, call: &Call) {
-        let mut saved = self.saved.lock();
+        let mut saved = self.lock();
         let is_known = saved
             .open
             .iter()
@@ -82,6 +82,11 @@ impl Claims {
         }
         saved.open.push((call.cluster_id.clone(), describe_call(call)));
         self.record(&saved);
+    }
+
+    /// Its holder may be waiting for the disk.
+    fn lock(&self) -> MutexGuard<'_, Saved> {
+        self.saved.try_lock().unwrap_or_else(|| storage::blocking(|| self.saved.lock()))
     }
 
     fn record(&self, saved: &Saved) {
@@ -124,13 +129,13 @@ impl AddressClaim for Claims {
     }
 
     fn note_shared_clients(&self) {
-        let mut saved = self.saved.lock();
+        let mut saved = self.lock();
         saved.shares_clients = true;
         self.record(&saved);
     }
 
     fn reject(&self) -> base::Result<Vec<String>> {
-        let mut saved = self.saved.lock();
+        let mut saved = self.lock();
         let clusters = Vec::from_iter(saved.open.iter().map(|(cluster, _)| cluster.clone()));
         let rejected = clusters.iter().chain(&saved.rejected).take(CLAIMS_MAX).cloned().collect();
         let decided = Saved { cluster_id: saved.cluster_id.clone(), rejected, ..Saved::default() };

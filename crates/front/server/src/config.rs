@@ -25,7 +25,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use crate::access_options::{AccessOptions, providers};
-use crate::address::{address, admin_address, peer_port};
+use crate::address::{ListenAddress, peer_port};
 use crate::advertise::Advertise;
 use crate::key_source::KeySource;
 use crate::roles::{ROUTER_ROLE, STORAGE_ROLE, WITNESS_ROLE};
@@ -43,6 +43,7 @@ pub(crate) struct ConfigFile {
     pub(crate) disk_reserve_bytes: Option<Size>,
     pub(crate) request_memory: Option<Size>,
     pub(crate) max_connections: Option<usize>,
+    pub(crate) stop_grace_seconds: Option<u16>,
     pub(crate) log_format: Option<LogFormat>,
     /// Turns the change log off for the whole cluster.
     pub(crate) no_change_log: Option<bool>,
@@ -114,17 +115,24 @@ impl NodeSection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfiguredNode {
     pub(crate) name: String,
-    pub(crate) listen: SocketAddr,
-    pub(crate) peer: SocketAddr,
+    pub(crate) listen: ListenAddress,
+    pub(crate) peer: ListenAddress,
     pub(crate) advertise: Option<Advertise>,
     pub(crate) advertise_client: Option<Advertise>,
     /// Where the other nodes look for it, `host:port`. A host name is resolved for each connection.
     pub(crate) reached_at: String,
-    pub(crate) admin: Option<SocketAddr>,
+    pub(crate) admin: Option<ListenAddress>,
     pub(crate) data: Option<PathBuf>,
     pub(crate) storage: bool,
     pub(crate) witness: bool,
     pub(crate) labels: BTreeMap<String, String>,
+}
+
+/// Whether a check resolves the host names in the file. A node resolves only its own, because that of a stopped node may be gone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Names {
+    Resolved,
+    Unresolved,
 }
 
 /// A mistake in the file.
@@ -145,7 +153,7 @@ pub(crate) fn check_name(name: &str, what: &str) -> Result<(), String> {
 
 /// Checks a configuration file without starting a node. The error has a line for every mistake.
 pub fn check_config(path: &Path) -> Result<String, Failure> {
-    let (file, nodes) = ConfigFile::read(path)?;
+    let (file, nodes) = ConfigFile::read(path, Names::Resolved)?;
     let shown =
         |node: &ConfiguredNode| format!("{}{}", node.name, if node.witness { " as a witness" } else { "" });
     let names = Vec::from_iter(nodes.iter().map(shown));
@@ -160,11 +168,11 @@ pub fn check_config(path: &Path) -> Result<String, Failure> {
 
 impl ConfigFile {
     /// Reads and checks a file. The error names the wrong lines.
-    pub(crate) fn read(path: &Path) -> Result<(ConfigFile, Vec<ConfiguredNode>), Failure> {
+    pub(crate) fn read(path: &Path, names: Names) -> Result<(ConfigFile, Vec<ConfiguredNode>), Failure> {
         let text = std::fs::read_to_string(path).map_err(|error| {
             Failure::Options(format!("the configuration file {} cannot be read: {error}", path.display()))
         })?;
-        parse(&text).map_err(|mistakes| {
+        parse(&text, names).map_err(|mistakes| {
             let lines = mistakes
                 .iter()
                 .map(|mistake| format!("{}:{}: {}", path.display(), mistake.line, mistake.sentence));
@@ -235,10 +243,11 @@ pub(crate) fn node_called(nodes: &[ConfiguredNode], name: Option<&str>) -> Resul
     }
 }
 
-fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> {
+fn parse(text: &str, names: Names) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> {
     let mut mistakes = Vec::new();
     let Some((file, text)) = deserialize(text, &mut mistakes) else { return Err(mistakes) };
-    let mut check = Check { text: &text, mistakes, seen: BTreeMap::new(), advertise: None };
+    let mut check =
+        Check { text: &text, names, mistakes, seen: BTreeMap::new(), advertise: None, exposed: Vec::new() };
     let nodes: Vec<ConfiguredNode> = file.nodes.iter().filter_map(|node| check.node(node)).collect();
     check.replication_factor(&file);
     if let (Some(_), Some(command)) = (&file.encryption_key_file, &file.encryption_key_command) {
@@ -268,7 +277,7 @@ fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> 
     {
         check.wrong(json, format!("audit_filter: {mistake}"));
     }
-    check.loopback(&file, &nodes);
+    check.loopback(&file, nodes.len());
     match check.mistakes.is_empty() {
         true => Ok((file, nodes)),
         false => Err(check.mistakes),
@@ -301,11 +310,14 @@ fn deserialize(text: &str, mistakes: &mut Vec<Mistake>) -> Option<(ConfigFile, S
 /// Collects the mistakes.
 struct Check<'a> {
     text: &'a str,
+    names: Names,
     mistakes: Vec<Mistake>,
     /// The names, addresses and directories that were used, with their lines.
     seen: BTreeMap<String, usize>,
     /// What the node that is being checked advertises.
     advertise: Option<Advertise>,
+    /// The addresses that other machines can reach, with their places in the text.
+    exposed: Vec<Spanned<SocketAddr>>,
 }
 
 /// The host of an address. All addresses of loopback are one machine.
@@ -329,11 +341,27 @@ impl Check<'_> {
         }
     }
 
-    /// Nodes on different machines may all listen on `0.0.0.0`.
-    fn address_once<T>(&mut self, at: &Spanned<T>, address: SocketAddr) {
-        let advertise = self.advertise.as_ref().filter(|_| address.ip().is_unspecified());
-        let value = advertise.map_or_else(|| address.to_string(), |advertise| advertise.at(address.port()));
+    /// Checks an address that is given at a place, or follows from it.
+    fn address<T>(
+        &mut self,
+        at: &Spanned<T>,
+        parsed: Result<ListenAddress, Failure>,
+    ) -> Option<ListenAddress> {
+        let checked = parsed.and_then(|address| match self.names {
+            Names::Resolved => Ok((Some(address.resolve()?), address)),
+            Names::Unresolved => Ok((address.literal(), address)),
+        });
+        let (known, address) = checked.map_err(|failure| self.wrong(at, failure.to_string())).ok()?;
+        let value = match (known, &self.advertise) {
+            // Nodes on different machines may all listen on `0.0.0.0`.
+            (Some(known), Some(advertise)) if known.ip().is_unspecified() => advertise.at(known.port()),
+            (Some(known), _) => known.to_string(),
+            (None, _) => address.to_string(),
+        };
         self.once("address", at, value);
+        let exposed = known.filter(|known| !known.ip().is_loopback());
+        self.exposed.extend(exposed.map(|exposed| Spanned::new(at.span(), exposed)));
+        Some(address)
     }
 
     fn node(&mut self, node: &NodeSection) -> Option<ConfiguredNode> {
@@ -350,24 +378,24 @@ impl Check<'_> {
         let advertise_client = advertise_client
             .and_then(|given| given.get_ref().parse().map_err(|sentence| self.wrong(given, sentence)).ok());
         let before = self.mistakes.len();
-        let listen = self.address(&node.name, node.listen.as_ref(), || address("127.0.0.1"));
-        // Do not report a second mistake that follows from an invalid address.
-        if self.mistakes.len() > before && node.peer.is_none() {
-            return None;
-        }
-        let listen = listen?;
-        let peer = self.address(&node.name, node.peer.as_ref(), || {
-            Ok(SocketAddr::new(listen.ip(), peer_port(listen.port())))
-        })?;
-        let admin = node.admin.as_ref().and_then(|given| self.admin_address(given));
+        let listen = ListenAddress::parse(node.listen.as_ref().map_or("127.0.0.1", |given| given.get_ref()));
+        let listen = self.address(node.listen.as_ref().unwrap_or(&node.name), listen)?;
+        let peer = match &node.peer {
+            Some(given) => self.address(given, ListenAddress::parse(given.get_ref()))?,
+            // Do not report a second mistake that follows from the first.
+            None if self.mistakes.len() > before => return None,
+            None => self.address(&node.name, Ok(listen.at(peer_port(listen.port))))?,
+        };
+        let admin = node.admin.as_ref();
+        let admin = admin.and_then(|given| self.address(given, ListenAddress::parse_admin(given.get_ref())));
         self.roles(node);
         let data = node.data.as_ref().map(|data| data.get_ref().clone());
         let advertise = self.advertise.clone();
         let written = node.peer.as_ref().or(node.listen.as_ref()).map(Spanned::get_ref);
         let written = written.and_then(|written| written.parse::<Advertise>().ok());
         let reached_at = match (&advertise, written) {
-            (Some(advertise), _) => advertise.addresses(listen.port(), peer.port()).1,
-            (None, Some(written)) => written.at(peer.port()),
+            (Some(advertise), _) => advertise.addresses(listen.port, peer.port).1,
+            (None, Some(written)) => written.at(peer.port),
             (None, None) => peer.to_string(),
         };
         if let Some(data) = &node.data {
@@ -405,49 +433,6 @@ impl Check<'_> {
         }
     }
 
-    fn address<T>(
-        &mut self,
-        node: &Spanned<T>,
-        given: Option<&Spanned<String>>,
-        default: impl FnOnce() -> Result<SocketAddr, Failure>,
-    ) -> Option<SocketAddr> {
-        let found = match given {
-            Some(text) => address(text.get_ref()),
-            None => default(),
-        };
-        match (found, given) {
-            (Ok(found), Some(at)) => {
-                self.address_once(at, found);
-                Some(found)
-            }
-            (Ok(found), None) => {
-                self.address_once(node, found);
-                Some(found)
-            }
-            (Err(failure), Some(at)) => {
-                self.wrong(at, failure.to_string());
-                None
-            }
-            (Err(failure), None) => {
-                self.wrong(node, failure.to_string());
-                None
-            }
-        }
-    }
-
-    fn admin_address(&mut self, given: &Spanned<String>) -> Option<SocketAddr> {
-        match admin_address(given.get_ref()) {
-            Ok(found) => {
-                self.address_once(given, found);
-                Some(found)
-            }
-            Err(failure) => {
-                self.wrong(given, failure.to_string());
-                None
-            }
-        }
-    }
-
     fn replication_factor(&mut self, file: &ConfigFile) {
         let Some(factor) = &file.cluster.replication_factor else { return };
         let (value, storage) = (*factor.get_ref(), file.nodes.iter().filter(|node| node.stores()).count());
@@ -464,30 +449,23 @@ impl Check<'_> {
         }
     }
 
-    fn loopback(&mut self, file: &ConfigFile, nodes: &[ConfiguredNode]) {
-        if file.insecure == Some(true) {
+    fn loopback(&mut self, file: &ConfigFile, node_count: usize) {
+        let admits = file.cluster_secret_file.is_some() || file.peer_cert.is_some();
+        if file.insecure == Some(true) || file.auth == Some(true) && (admits || node_count < 2) {
             return;
         }
-        let admits = file.cluster_secret_file.is_some() || file.peer_cert.is_some();
-        let is_protected = file.auth == Some(true) && (admits || nodes.len() < 2);
-        for (node, section) in nodes.iter().zip(&file.nodes) {
-            let admin = node.admin.map(|address| (address, &section.admin));
-            let addresses = [(node.listen, &section.listen), (node.peer, &section.peer)];
-            for (address, at) in addresses.into_iter().chain(admin) {
-                if !address.ip().is_loopback() && !is_protected {
-                    let at = at.as_ref().unwrap_or(&section.name);
-                    self.wrong(
-                        at,
-                        format!(
-                            "{address} can be reached from other machines: set 'auth = true' at the top of the file, so that \
-                             clients must sign in, and name a 'cluster_secret_file', by which the nodes recognise each \
-                             other. Or set 'insecure = true', which lets everybody read and change all data"
-                        ),
-                    );
-                }
-            }
+        for address in std::mem::take(&mut self.exposed) {
+            self.wrong(&address, unprotected(*address.get_ref()));
         }
     }
+}
+
+fn unprotected(address: SocketAddr) -> String {
+    format!(
+        "{address} can be reached from other machines: set 'auth = true' at the top of the file, so that clients must sign in, \
+         and name a 'cluster_secret_file', by which the nodes recognise each other. Or set 'insecure = true', which lets \
+         everybody read and change all data"
+    )
 }
 
 /// The line of a byte of the text, starting at 1.
@@ -498,6 +476,19 @@ fn line_of(text: &str, at: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> {
+        super::parse(text, Names::Unresolved)
+    }
+
+    #[test]
+    fn only_the_check_of_a_file_resolves_the_names_of_other_nodes() {
+        let text = THREE.replace("127.0.0.1:27019", "gone.invalid:27019");
+        assert_eq!(parse(&text).expect("valid").1[2].reached_at, "gone.invalid:27119");
+        assert!(
+            super::parse(&text, Names::Resolved).expect_err("unknown")[0].sentence.contains("gone.invalid")
+        );
+    }
 
     const THREE: &str = r#"[cluster]
 name = "shop"
@@ -538,7 +529,7 @@ roles = ["storage", "router"]
         assert_eq!((file.cluster.name.as_deref(), file.replication_factor()), (Some("shop"), 3));
         assert_eq!(nodes[0].peer.to_string(), "127.0.0.1:27117");
         assert_eq!(nodes[1].peer.to_string(), "127.0.0.1:30000");
-        assert_eq!(nodes[0].admin.map(|admin| admin.port()), Some(27_217));
+        assert_eq!(nodes[0].admin.as_ref().map(|admin| admin.port), Some(27_217));
         assert_eq!(nodes[1].admin, None);
         assert!(nodes[2].storage && nodes[0].labels.contains_key("zone"));
         assert_eq!(node_called(&nodes, Some("n3")), Ok(2));

@@ -36,9 +36,11 @@ impl Disk {
         let (reserve_bytes, mut refilled) = (self.budget.reserve_bytes(), Instant::now());
         let mut refilling: Option<tokio::task::JoinHandle<()>> = None;
         loop {
-            let free_bytes = match self.budget.measure() {
-                Ok(free_bytes) => free_bytes,
-                Err(fault) => return fault,
+            let budget = self.budget.clone();
+            let free_bytes = match tokio::task::spawn_blocking(move || budget.measure()).await {
+                Ok(Ok(free_bytes)) => free_bytes,
+                Ok(Err(fault)) => return fault,
+                Err(error) => return Fault::io(format!("measuring the free space failed: {error}")),
             };
             match self.budget.stopped() {
                 Some(stopped) => warnings.set(WARNING, warning(&directory, &self.budget, stopped)),

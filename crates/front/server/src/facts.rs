@@ -9,7 +9,7 @@ use std::time::Duration;
 use bson::{Bson, Document, doc};
 use router::Host;
 use rustix::process::{Signal, getpid, kill_process};
-use storage::DataDirectory;
+use storage::DiskBudget;
 use storage::group_commit::GroupCommitStatistics;
 use wire::{Facts, Machine, ProcessRequest};
 
@@ -26,6 +26,7 @@ const HIDDEN: &str = "<hidden>";
 pub(crate) struct ProcessFacts {
     pub(crate) settings: Settings,
     pub(crate) host: Host,
+    pub(crate) disk: DiskBudget,
     pub(crate) log_statistics: Box<dyn Fn() -> GroupCommitStatistics + Send + Sync>,
     pub(crate) recent: Arc<RecentLog>,
 }
@@ -58,9 +59,7 @@ impl Facts for ProcessFacts {
     }
 
     fn disk(&self) -> (u64, u64) {
-        let Ok(facts) = rustix::fs::statvfs(&self.settings.data) else { return (0, 0) };
-        let bytes = |blocks: u64| blocks.saturating_mul(facts.f_frsize);
-        (bytes(facts.f_blocks.saturating_sub(facts.f_bfree)), bytes(facts.f_blocks))
+        self.disk.usage()
     }
 
     fn machine(&self) -> Machine {
@@ -251,14 +250,13 @@ fn boot_time_seconds(stat: &str) -> u64 {
 
 /// The part of the cluster's status that describes this process: its version, uptime, memory, free disk space and admin
 /// address.
-pub(crate) fn process_status(uptime: Duration, directory: &DataDirectory, admin: Option<&str>) -> Document {
-    let free = directory.free_bytes().ok().map(long);
+pub(crate) fn process_status(uptime: Duration, disk: &DiskBudget, admin: Option<&str>) -> Document {
     let mut status = doc! {
         "version": env!("CARGO_PKG_VERSION"),
         "pid": i64::from(std::process::id()),
         "uptimeSeconds": long(uptime.as_secs()),
         "residentBytes": long(status_bytes("VmRSS:")),
-        "diskFreeBytes": free,
+        "diskFreeBytes": long(disk.free_bytes()),
     };
     if let Some(admin) = admin {
         status.insert("admin", admin);

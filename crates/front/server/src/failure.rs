@@ -8,6 +8,9 @@ pub enum Failure {
     /// The options or the configuration file are wrong.
     #[error("{0}")]
     Options(String),
+    /// A name in the options cannot be resolved or reached now. That may change, as when the name server starts later.
+    #[error("{0}")]
+    Name(String),
     /// The node cannot listen on the address.
     #[error("{0}")]
     Listen(String),
@@ -28,7 +31,7 @@ impl Failure {
         match self {
             Failure::Options(_) => 2,
             Failure::Storage(_) => 3,
-            Failure::Listen(_) | Failure::Claimed(_) | Failure::Start(_) => 1,
+            Failure::Name(_) | Failure::Listen(_) | Failure::Claimed(_) | Failure::Start(_) => 1,
         }
     }
 }

@@ -9,6 +9,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
 use crate::Failure;
+use crate::system::macos_number;
 
 /// Files of the Raft log, the journals, tables that are being written or compacted, listeners, and the runtime.
 const OWN_FILES: usize = 96;
@@ -49,11 +50,13 @@ impl FileLimits {
     /// Raises the limit of this process as far as the system allows, and divides it. Fails if it is too low for a node.
     pub(crate) fn claim() -> Result<FileLimits, Failure> {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        let is_raised = current != maximum
-            && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
+        // macOS calls the maximum unlimited, and refuses a limit beyond its own. `None` is no limit.
+        let wanted = [maximum, macos_number("kern.maxfilesperproc")].into_iter().flatten().min();
+        let is_raised = current != wanted
+            && setrlimit(Resource::Nofile, Rlimit { current: wanted, maximum })
                 .inspect_err(|error| warn!(%error, "cannot raise the limit of open files"))
                 .is_ok();
-        let files = if is_raised { maximum } else { current };
+        let files = if is_raised { wanted } else { current };
         let files = files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
         let limits = FileLimits::of(files);
         if limits.clients < CLIENTS_MIN {

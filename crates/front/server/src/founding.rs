@@ -99,7 +99,7 @@ pub(crate) async fn seeds(call: &Call, security: &Security) -> Result<Vec<String
     };
     let told = told.and_then(|calls| calls.ok()?.iter().find(|known| has_addresses(known)).cloned());
     let call = told.as_ref().unwrap_or(call);
-    let seeds = allowed(call, security.tls().has_admission());
+    let seeds = allowed(call, security.tls().has_admission()).await;
     match seeds.is_empty() {
         true => Err(Failure::Start(format!(
             "this node cannot rejoin by itself. {}",
@@ -111,10 +111,14 @@ pub(crate) async fn seeds(call: &Call, security: &Security) -> Result<Vec<String
 
 /// With the secret, the node recognises its cluster anywhere. Without it, it trusts only this machine, even with
 /// `--insecure`: anybody can call.
-fn allowed(call: &Call, has_secret: bool) -> Vec<String> {
-    let told = call.addresses.iter();
-    let told = told.filter(|(address, machine)| has_secret || machine.is_loopback() && is_loopback(address));
-    told.map(|(address, _)| address.clone()).collect()
+async fn allowed(call: &Call, has_secret: bool) -> Vec<String> {
+    let mut seeds = Vec::new();
+    for (address, machine) in &call.addresses {
+        if has_secret || machine.is_loopback() && is_loopback(address).await {
+            seeds.push(address.clone());
+        }
+    }
+    seeds
 }
 
 /// Whether a call stops the clients of a node whose cluster has so many members. Anybody can call, so strangers on other machines must not
@@ -260,8 +264,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn without_the_secret_a_node_follows_only_callers_on_its_own_machine() {
+    #[tokio::test]
+    async fn without_the_secret_a_node_follows_only_callers_on_its_own_machine() {
         let (near, far) = ("127.0.0.1".parse().expect("valid"), "192.0.2.1".parse().expect("valid"));
         let told = [("127.0.0.1:1", near), ("127.0.0.1:2", far), ("192.0.2.1:3", near), ("192.0.2.1:4", far)];
         let call = Call {
@@ -271,8 +275,8 @@ mod tests {
             addresses: told.map(|(address, machine)| (address.to_owned(), machine)).into(),
             last: Instant::now(),
         };
-        assert_eq!(allowed(&call, false), ["127.0.0.1:1"]);
-        assert_eq!(allowed(&call, true).len(), 4);
+        assert_eq!(allowed(&call, false).await, ["127.0.0.1:1"]);
+        assert_eq!(allowed(&call, true).await.len(), 4);
     }
 
     #[test]

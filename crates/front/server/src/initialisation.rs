@@ -46,7 +46,7 @@ pub fn initialise(
     }
     let settings = private(settings, has_scripts, own_account::is_known())?;
     let recent = Arc::new(RecentLog::default());
-    logging::start(settings.log_format, &recent);
+    logging::start(settings.log_format, &recent)?;
     if has_scripts {
         directory.begin_initialisation()?;
     }

@@ -10,11 +10,12 @@
 // The process and its machine.
 mod failure;
 mod system;
+mod logging;
 mod runtime;
+mod heartbeat;
 mod cgroup;
 mod cpu;
 mod memory;
-mod logging;
 mod warnings;
 mod surroundings;
 mod own_account;

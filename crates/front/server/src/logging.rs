@@ -3,6 +3,8 @@
 //! The format is text or JSON. `PSDB_LOG` sets the levels (`debug`, `wire=debug`). The code logs nodes by id, in the fields
 //! `node` and `peer`. Text and recent entries show their names instead.
 
+mod queue;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write};
 use std::io::IsTerminal;
@@ -21,6 +23,9 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 use wire::LogEntry;
+
+pub(crate) use self::queue::QUEUE;
+use crate::Failure;
 
 /// Number of lines for `getLog`.
 const RECENT_LINES: usize = 256;
@@ -170,10 +175,10 @@ fn started_levels() -> EnvFilter {
 }
 
 /// Starts logging for this process. Only the first call has an effect.
-pub(crate) fn start(format: Option<LogFormat>, recent: &Arc<RecentLog>) {
+pub(crate) fn start(format: Option<LogFormat>, recent: &Arc<RecentLog>) -> Result<(), Failure> {
     let terminal = std::io::stderr().is_terminal();
     let (levels, handle) = reload::Layer::new(started_levels());
-    let shown = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let shown = tracing_subscriber::fmt::layer().with_writer(|| &QUEUE);
     let registry = tracing_subscriber::registry().with(levels).with(RecentLayer(recent.clone()));
     let started = match format.unwrap_or(LogFormat::Text) {
         LogFormat::Json => registry.with(shown.json()).try_init(),
@@ -184,7 +189,17 @@ pub(crate) fn start(format: Option<LogFormat>, recent: &Arc<RecentLog>) {
     // In a process with several servers, as in tests, the settings of the first one apply.
     if started.is_ok() {
         drop(recent.levels.set(handle));
+        let writer =
+            std::thread::Builder::new().name("log".to_owned()).spawn(|| QUEUE.write_to(std::io::stderr()));
+        writer.map_err(|error| Failure::Start(format!("cannot start threads: {error}")))?;
     }
+    Ok(())
+}
+
+/// Logs why the process ends, and waits until that is written.
+pub(crate) fn log_end(failure: &Failure) {
+    tracing::error!("{failure}");
+    QUEUE.flush();
 }
 
 #[cfg(test)]

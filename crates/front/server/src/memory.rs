@@ -1,6 +1,9 @@
 //! The memory of the machine and of this process, as Linux shows it in `/proc`, and how a node divides it.
 
 use std::fs;
+use std::sync::LazyLock;
+
+use crate::system::macos_number;
 
 const MIB: u64 = 1 << 20;
 /// What a node needs besides its cache and the memory for requests: memtables, Raft entries, messages between nodes, builds of
@@ -77,7 +80,8 @@ pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64
 
 /// Memory available to this process: that of the machine, or the limit of its control group.
 pub(crate) fn machine_memory_bytes() -> u64 {
-    let machine = kib_line(&read("/proc/meminfo"), "MemTotal:").unwrap_or(1 << 30);
+    static OF_MACOS: LazyLock<Option<u64>> = LazyLock::new(|| macos_number("hw.memsize"));
+    let machine = kib_line(&read("/proc/meminfo"), "MemTotal:").or(*OF_MACOS).unwrap_or(1 << 30);
     machine.min(crate::cgroup::memory_limit("/".as_ref()).unwrap_or(u64::MAX))
 }
 

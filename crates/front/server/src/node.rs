@@ -15,6 +15,7 @@ mod spare;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use base::limits;
 use futures::future::BoxFuture;
@@ -57,6 +58,7 @@ pub struct Server {
     erasure: Arc<Erasure>,
     network: Network,
     founding: Arc<Founding>,
+    stop_grace: Duration,
     serving: JoinHandle<()>,
     watching: JoinHandle<storage::Fault>,
     recorder: Recorder,
@@ -193,6 +195,21 @@ impl Server {
         })
     }
 
+    /// Before a planned [`Server::stop`]: waits until the clients use other nodes, if there are any.
+    pub(crate) async fn let_clients_leave(&self) {
+        let catalog = self.host.catalog_state();
+        let serves = |node| {
+            catalog.as_ref().and_then(|catalog| catalog.node(node)).is_some_and(|node| !node.facts.witness)
+        };
+        if !self.network.health().into_iter().any(|(node, health)| health.connected && serves(node)) {
+            return;
+        }
+        if self.state.is_replica_set() {
+            self.host.transfer_leadership().await;
+        }
+        wire::let_clients_leave(&self.state, self.stop_grace).await;
+    }
+
     /// Stops the node: closes its connections when their commands are done, transfers its leadership, and flushes the
     /// store.
     pub fn stop(self) -> BoxFuture<'static, Result<(), Failure>> {
@@ -283,6 +300,30 @@ mod tests {
         }
         assert!(get(&server, "/metrics").await.contains("\npsdb_ready 0\n"));
         assert!(matches!(server.failed().await, Failure::Storage(_)));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_node_whose_runtime_stands_still_is_not_ready() {
+        use std::io::{Read, Write};
+
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let server = start(directory.path()).await;
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        spawn(async move { released.recv() });
+        let await_answer = |wanted: &str| loop {
+            let mut stream =
+                std::net::TcpStream::connect(server.admin_address().expect("it has one")).expect("connects");
+            stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").expect("sends");
+            let mut answer = String::new();
+            if stream.read_to_string(&mut answer).is_ok() && answer.contains(wanted) {
+                break;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        };
+        await_answer("have stood still");
+        drop(release);
+        await_answer(" 200 ");
+        server.stop().await.expect("stops");
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -5,17 +5,19 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
 use base::versions::{Feature, SUPPORTED, Versions};
 use catalog::locality::Domain;
 use catalog::{Protection, ProtectionSet, Protections};
+use storage::DataDirectory;
 
 use crate::access_options::AccessOptions;
-use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_address, peer_port};
-use crate::advertise::Advertise;
-use crate::config::{ConfigFile, check_name, node_called};
+use crate::address::{ListenAddress, PORT_DEFAULT, address, default_admin, own_address, peer_port};
+use crate::advertise::{Advertise, only_address};
+use crate::config::{ConfigFile, Names, check_name, node_called};
 use crate::first_user::{FirstUser, FirstUserOptions};
 use crate::key_source::KeySource;
 use crate::memory::{
@@ -24,6 +26,9 @@ use crate::memory::{
 };
 use crate::security_options::{SecurityOptions, SecuritySettings};
 use crate::{Failure, LogFormat};
+
+/// By default, drivers measure a node's round trip every ten seconds.
+const STOP_GRACE_SECONDS: u16 = 15;
 
 /// The options of the command line. For `None`, the configuration file applies, and then the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,6 +73,8 @@ pub struct Options {
     pub request_memory: Option<u64>,
     /// Most simultaneous connections of clients. Default: 65,536.
     pub max_connections: Option<usize>,
+    /// How long a stopping node waits for its clients to use other nodes, in seconds. Default: 15.
+    pub stop_grace_seconds: Option<u16>,
     /// Whether clients must sign in.
     pub auth: bool,
     /// Lets everybody who can reach the node's addresses read and change all data, and add nodes to the cluster.
@@ -172,6 +179,8 @@ pub struct Settings {
     pub request_memory: u64,
     /// Most simultaneous connections of clients.
     pub max_connections: usize,
+    /// How long a stopping node waits for its clients to use other nodes.
+    pub stop_grace: Duration,
     /// The file for the audit log, if there is one.
     pub audit_log: Option<PathBuf>,
     /// Single sign-on, what is audited, and the length of passwords.
@@ -201,7 +210,7 @@ impl Options {
             )));
         }
         let (file, nodes) = match &self.config {
-            Some(path) => ConfigFile::read(path)?,
+            Some(path) => ConfigFile::read(path, Names::Unresolved)?,
             None => Default::default(),
         };
         let position = match nodes.is_empty() {
@@ -217,12 +226,12 @@ impl Options {
         })?;
         let listen = match (&self.listen, node) {
             (Some(given), _) => address(given)?,
-            (None, Some(node)) => node.listen,
-            (None, None) => SocketAddr::new(own_address(&self.join)?, PORT_DEFAULT),
+            (None, Some(node)) => node.listen.resolve()?,
+            (None, None) => SocketAddr::new(self.address_towards_cluster(&data)?, PORT_DEFAULT),
         };
         let peer_listen = match (&self.peer_listen, node) {
             (Some(given), _) => address(given)?,
-            (None, Some(node)) if self.listen.is_none() => node.peer,
+            (None, Some(node)) if self.listen.is_none() => node.peer.resolve()?,
             _ => SocketAddr::new(listen.ip(), peer_port(listen.port())),
         };
         let parse =
@@ -244,11 +253,11 @@ impl Options {
         let access = self.access.resolve(&file.access(), audit_log.is_some())?;
         let first_user = self.first_user.resolve(access.password_length_min)?;
         let auth = self.auth || first_user.is_some() || file.auth.unwrap_or(false);
-        let configured_admin = node.and_then(|node| node.admin);
+        let configured_admin = node.and_then(|node| node.admin.as_ref());
         let admin = match self.admin.as_deref() {
             Some("off") => None,
-            Some(given) => Some(admin_address(given)?),
-            None => Some(configured_admin.unwrap_or_else(|| default_admin(listen))),
+            Some(given) => Some(ListenAddress::parse_admin(given)?.resolve()?),
+            None => Some(configured_admin.map_or_else(|| Ok(default_admin(listen)), ListenAddress::resolve)?),
         };
         let for_clients = || {
             [listen].into_iter().chain(self.also_listen.iter().map(|ip| SocketAddr::new(*ip, listen.port())))
@@ -297,6 +306,9 @@ impl Options {
             cache_bytes,
             request_memory,
             max_connections: self.max_connections.or(file.max_connections).unwrap_or(CONNECTIONS_MAX),
+            stop_grace: Duration::from_secs(
+                self.stop_grace_seconds.or(file.stop_grace_seconds).unwrap_or(STOP_GRACE_SECONDS).into(),
+            ),
             audit_log,
             access,
             javascript: self.javascript || file.javascript == Some(true),
@@ -311,6 +323,14 @@ impl Options {
             log_format: self.log_format.or(file.log_format),
         };
         settings.check_waivers().map(|()| settings)
+    }
+
+    /// The names in `--join` may be gone by now. A member does not need them if its machine leaves no choice.
+    fn address_towards_cluster(&self, data: &Path) -> Result<IpAddr, Failure> {
+        own_address(&self.join).or_else(|failure| match failure {
+            Failure::Name(_) if DataDirectory::has_identity(data) => only_address().ok_or(failure),
+            failure => Err(failure),
+        })
     }
 
     /// A node without an audit log can have no filter.

@@ -130,7 +130,7 @@ impl JoiningNode<'_> {
     }
 
     async fn join_one_of(&self, seeds: &[String], token: &str) -> Result<Enrolment, Failure> {
-        let expected = self.expected(seeds)?;
+        let expected = self.expected(seeds).await?;
         let (private_key, public_key) = tls::new_key_pair().map_err(start_failure)?;
         let mut attempts = 0;
         let mut refusals = std::collections::BTreeMap::new();
@@ -175,20 +175,22 @@ impl JoiningNode<'_> {
     }
 
     /// How the node recognises its cluster. Fails if it could not, and other machines could pass for the cluster.
-    fn expected(&self, seeds: &[String]) -> Result<Expected, Failure> {
+    async fn expected(&self, seeds: &[String]) -> Result<Expected, Failure> {
         if let Some(invitation) = &self.settings.security.invitation {
             return Ok(Expected::Authority(invitation.authority));
         }
         if self.security.tls().has_admission() {
             return Ok(Expected::Admitted);
         }
-        match seeds.iter().find(|seed| !self.settings.insecure && !is_loopback(seed)) {
-            None => Ok(Expected::Anyone),
-            Some(seed) => Err(Failure::Options(format!(
-                "joining the cluster at {seed} needs a token: run 'psdb node invite' there, and use the command that it \
-                 prints. Nodes of a configuration file need a 'cluster_secret_file' instead"
-            ))),
+        for seed in seeds {
+            if !self.settings.insecure && !is_loopback(seed).await {
+                return Err(Failure::Options(format!(
+                    "joining the cluster at {seed} needs a token: run 'psdb node invite' there, and use the command that it \
+                     prints. Nodes of a configuration file need a 'cluster_secret_file' instead"
+                )));
+            }
         }
+        Ok(Expected::Anyone)
     }
 
     async fn stand(&self, others: &[String]) -> Standing {

@@ -3,17 +3,21 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use storage::DataDirectory;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing::{error, info};
+use tracing::info;
 
 use crate::logging::{self, RecentLog};
 use crate::node::rebuild;
 use crate::options::{Options, Settings};
 use crate::runtime::run_until_exit;
 use crate::{Failure, Server};
+
+/// How long a node waits for its own name. Then it exits in a way after which supervisors start it again.
+const NAME_WAIT: Duration = Duration::from_secs(60);
+const NAME_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Is told the address for clients when the node serves them. It runs in the node's runtime, and its failure stops the node.
 type OnServing<'a> = &'a dyn Fn(SocketAddr) -> Result<(), Failure>;
@@ -29,7 +33,7 @@ pub fn directory_holder(data: &Path) -> Option<u32> {
 }
 
 /// Runs a node until SIGTERM or SIGINT, or until it fails. The result determines the exit code. It was already logged
-/// unless it is [`Failure::Options`]. A node that must be rebuilt executes the program again, with the same arguments.
+/// unless it is [`Failure::Options`] or [`Failure::Name`]. A node that must be rebuilt executes the program again, with the same arguments.
 /// The process must exit afterwards.
 pub fn main(options: &Options) -> Result<(), Failure> {
     main_with(options, &|_| Ok(()))
@@ -37,14 +41,45 @@ pub fn main(options: &Options) -> Result<(), Failure> {
 
 /// Like [`main`], for a caller that must know when the node serves.
 pub fn main_with(options: &Options, on_serving: OnServing<'_>) -> Result<(), Failure> {
-    let settings = options.resolve()?;
-    let recent = Arc::new(RecentLog::default());
-    logging::start(settings.log_format, &recent);
-    run_until_exit(run(settings, recent, on_serving)).inspect_err(|failure| error!("{failure}"))
+    rebuild::restore_process_name();
+    run_until_exit(async {
+        let mut signals = Signals::listen()?;
+        let settings = tokio::select! {
+            resolved = await_names(options) => resolved?,
+            _ = signals.next() => return Ok(()),
+        };
+        let recent = Arc::new(RecentLog::default());
+        logging::start(settings.log_format, &recent)?;
+        run(settings, recent, signals, on_serving).await.inspect_err(logging::log_end)
+    })
 }
 
-async fn run(settings: Settings, recent: Arc<RecentLog>, on_serving: OnServing<'_>) -> Result<(), Failure> {
-    let mut signals = Signals::listen()?;
+/// Resolves the options. The name server may start after the node, or learn the name of a new container a little later.
+#[expect(clippy::print_stderr, reason = "the options say what the log looks like")]
+async fn await_names(options: &Options) -> Result<Settings, Failure> {
+    let (began, mut told) = (Instant::now(), None);
+    loop {
+        let options = options.clone();
+        let resolved = tokio::task::spawn_blocking(move || options.resolve()).await;
+        match resolved.map_err(|error| Failure::Start(format!("cannot read the options: {error}")))? {
+            Err(Failure::Name(reason)) if began.elapsed() < NAME_WAIT => {
+                if told.as_ref() != Some(&reason) {
+                    eprintln!("psdb: {reason}; trying again for up to {} s", NAME_WAIT.as_secs());
+                }
+                told = Some(reason);
+            }
+            resolved => return resolved,
+        }
+        tokio::time::sleep(NAME_RETRY_DELAY).await;
+    }
+}
+
+async fn run(
+    settings: Settings,
+    recent: Arc<RecentLog>,
+    mut signals: Signals,
+    on_serving: OnServing<'_>,
+) -> Result<(), Failure> {
     match run_server(settings.clone(), recent.clone(), &mut signals, on_serving).await {
         // This happens at most once: the second start creates no cluster.
         Err(Failure::Claimed(call)) => {
@@ -78,6 +113,10 @@ async fn run_server(
     tokio::select! {
         name = signals.next() => {
             info!(signal = name, "stopping");
+            tokio::select! {
+                () = server.let_clients_leave() => {}
+                name = signals.next() => info!(signal = name, "no longer waiting for clients to leave"),
+            }
             server.stop().await
         }
         failure = server.failed() => {
@@ -98,8 +137,8 @@ impl Signals {
     pub(crate) fn listen() -> Result<Signals, Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::Start(format!("cannot handle signals: {error}")));
-        // Operators of MongoDB send these two, whose default is to end the process. A handler outlives its stream.
-        for kind in [SignalKind::user_defined1(), SignalKind::user_defined2()] {
+        // Operators and log rotation send these, whose default is to end the process. A handler outlives its stream.
+        for kind in [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()] {
             drop(listen(kind)?);
         }
         Ok(Signals {

@@ -13,8 +13,7 @@ use router::{Host, Router, RouterOptions};
 use storage::{GroupCommitOptions, GroupCommitWriter, MemoryDisk, RaftLog, TemporaryFiles};
 use tls::ClientAcceptor;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::certificates;
 use crate::engines::write_port_file;
@@ -22,6 +21,7 @@ use crate::facts::{ProcessFacts, process_status};
 use crate::files::FileLimits;
 use crate::key_source::master_keys;
 use crate::logging::{self, RecentLog};
+use crate::process::Signals;
 use crate::runtime::{run_until_exit, spawn};
 use crate::security_options::ClientTls;
 use crate::stopped::StoppedNode;
@@ -39,8 +39,8 @@ pub fn read_only_main(options: &Options) -> Result<(), Failure> {
     }
     let settings = options.resolve()?;
     let recent = Arc::new(RecentLog::default());
-    logging::start(settings.log_format, &recent);
-    run(settings, recent).inspect_err(|failure| error!("{failure}"))
+    logging::start(settings.log_format, &recent)?;
+    run(settings, recent).inspect_err(logging::log_end)
 }
 
 fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
@@ -68,10 +68,10 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         .map_err(|error| Failure::Listen(format!("cannot listen on {}: {error}", settings.listen)))?;
     let address = listener.local_addr().map_err(cannot("listen"))?;
     let budget = storage::DiskBudget::new(Arc::new(directory.volume(0)), settings.disk_reserve_bytes)?;
-    let spill = TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, budget);
+    let spill = TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, budget.clone());
     let spill =
         spill.inspect_err(|fault| warn!(%fault, "sorts and groups that exceed their memory will fail"));
-    let (clock, described) = (host.clock().clone(), directory.clone());
+    let (clock, described) = (host.clock().clone(), budget.clone());
     let started = clock.monotonic();
     let router = Router::new(RouterOptions {
         node: survivor.node,
@@ -106,7 +106,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     wire_settings.audit_log.iter().for_each(|log| drop(spawn(audit::reopen_on_signals(log.clone()))));
     spawn(secret_files::watch(&settings, Arc::default()));
     let (port_file, log_statistics) = (settings.port_file.clone(), Box::new(move || writer.statistics()));
-    let facts = Arc::new(ProcessFacts { settings, host: host.clone(), log_statistics, recent });
+    let facts = Arc::new(ProcessFacts { settings, host: host.clone(), disk: budget, log_statistics, recent });
     let clock = host.clock().clone();
     let state =
         Arc::new(wire::WireState::new(router.clone(), facts, clock, Arc::new(OsEntropy), wire_settings));
@@ -119,16 +119,14 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     // It completes the transactions that were being committed.
     spawn(router.keep_reconciled());
     let serving = spawn(wire::serve(state.clone(), listener));
-    let mut terminate = signal(SignalKind::terminate()).map_err(cannot("handle signals"))?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot("handle signals"))?;
+    let mut signals = Signals::listen()?;
     port_file.iter().try_for_each(|path| write_port_file(path, address.port()))?;
     info!("listening on {address}, only for reads; this node does not contact its cluster");
     loop {
         tokio::select! {
             fault = host.faulted() => return Err(fault.into()),
             () = tokio::time::sleep(CURSOR_SWEEP_INTERVAL) => router.expire_cursors(),
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
+            _ = signals.next() => break,
         }
     }
     state.stop();

@@ -5,9 +5,11 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 use crate::Failure;
+use crate::logging::QUEUE;
 
 /// Tokio uses its spare threads in turn. So after many waits for the disk, as many stay as periodic jobs run within this time.
 const SPARE_THREAD_IDLE_MAX: Duration = Duration::from_millis(1_200);
@@ -23,12 +25,32 @@ pub(crate) fn run_until_exit<T>(node: impl Future<Output = Result<T, Failure>>) 
         .map_err(|error| Failure::Start(format!("cannot start threads: {error}")))?;
     let ended = runtime.block_on(node);
     std::mem::forget(runtime);
+    QUEUE.flush();
     ended
 }
 
 /// Starts a task in a box. Tokio would otherwise compile about 200 functions for each type of task.
 pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task.boxed())
+}
+
+/// Runs a check that may block: at once, and with the future again and again. A check that hangs is not repeated meanwhile.
+pub(crate) fn repeat_blocking<F: FnMut() + Send + 'static>(
+    interval: Duration,
+    mut check: F,
+) -> BoxFuture<'static, ()> {
+    check();
+    Box::pin(async move {
+        loop {
+            tokio::time::sleep(interval).await;
+            let checked = tokio::task::spawn_blocking(move || {
+                check();
+                check
+            });
+            let Ok(returned) = checked.await else { return };
+            check = returned;
+        }
+    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::key_source::KeySource;
 use crate::options::Settings;
+use crate::runtime::repeat_blocking;
 use crate::security_options::AdmissionFiles;
 use crate::warnings::Warnings;
 
@@ -37,7 +38,7 @@ pub(crate) fn watch(settings: &Settings, warnings: Arc<Warnings>) -> impl Future
         warnings.set("master key", text);
     }
     let paths = paths(settings);
-    let check = move || {
+    repeat_blocking(CHECK_INTERVAL, move || {
         for path in &paths {
             let subject = format!("secret {}", path.display());
             match open_secret_warning(path) {
@@ -45,14 +46,7 @@ pub(crate) fn watch(settings: &Settings, warnings: Arc<Warnings>) -> impl Future
                 None => warnings.clear(&subject),
             }
         }
-    };
-    check();
-    async move {
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            check();
-        }
-    }
+    })
 }
 
 fn is_within(file: &Path, directory: &Path) -> bool {

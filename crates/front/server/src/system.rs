@@ -34,6 +34,14 @@ pub(crate) fn now_ms() -> i64 {
     SystemClock::default().wall_ms()
 }
 
+/// A number that the kernel of macOS knows, such as `hw.memsize`. `None` on other systems. Blocks.
+pub(crate) fn macos_number(name: &str) -> Option<u64> {
+    // The system call would need `unsafe`.
+    let asked = cfg!(target_os = "macos")
+        .then(|| std::process::Command::new("/usr/sbin/sysctl").args(["-n", name]).output());
+    std::str::from_utf8(&asked?.ok()?.stdout).ok()?.trim().parse().ok()
+}
+
 /// The random numbers of the operating system.
 #[derive(Debug, Default)]
 pub struct OsEntropy;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use access::AuthorityCache;
 use access::conversation::Conversation;
@@ -51,6 +52,8 @@ pub(crate) struct Client {
     pub(crate) running: Mutex<Running>,
     /// Notified again and again while the node is impaired (`dismissal`).
     pub(crate) impaired: Notify,
+    /// See [`Client::last_work`], in microseconds. 0 if there was none.
+    last_work_us: AtomicU64,
 }
 
 /// What the next `saslContinue` of a connection must bring.
@@ -71,6 +74,8 @@ pub(crate) struct Running {
     pub(crate) interrupt: Interrupt,
     /// The number of commands that have started.
     pub(crate) count: u64,
+    /// Whether it is the first commit of a transaction that has run on this node.
+    pub(crate) is_first_commit: bool,
 }
 
 /// The command that a connection runs.
@@ -106,6 +111,7 @@ impl Client {
             load_balanced: AtomicBool::new(false),
             running: Mutex::default(),
             impaired: Notify::new(),
+            last_work_us: AtomicU64::new(0),
         }
     }
 
@@ -120,6 +126,16 @@ impl Client {
         self.load_balanced.store(true, Ordering::Relaxed);
     }
 
+    /// When its last read or write has ended. A wait for new data does not count.
+    pub(crate) fn last_work(&self) -> Option<MonoTime> {
+        let at_us = self.last_work_us.load(Ordering::Relaxed);
+        (at_us > 0).then(|| MonoTime(Duration::from_micros(at_us)))
+    }
+
+    pub(crate) fn note_work(&self, now: MonoTime) {
+        self.last_work_us.store(now.0.as_micros() as u64, Ordering::Relaxed);
+    }
+
     /// Interrupts the running command.
     pub(crate) fn interrupt(&self, reason: InterruptReason) {
         self.running.lock().interrupt.raise(reason);
@@ -129,7 +145,13 @@ impl Client {
     pub(crate) fn begin(&self, session: Option<SessionId>, interrupt: &Interrupt, command: RunningCommand) {
         let mut running = self.running.lock();
         let count = running.count + 1;
-        *running = Running { session, command: Some(command), interrupt: interrupt.clone(), count };
+        *running = Running {
+            session,
+            command: Some(command),
+            interrupt: interrupt.clone(),
+            count,
+            is_first_commit: false,
+        };
     }
 
     /// Records that the command has ended.

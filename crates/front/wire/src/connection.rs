@@ -27,7 +27,7 @@ use crate::command::{self, outlives_client};
 use crate::departure::Departure;
 use crate::dismissal::dismissal;
 use crate::dispatch::{self, Outcome};
-use crate::state::{WireState, stop_requested};
+use crate::state::{Phase, WireState, stop_requested};
 use crate::transfer;
 
 /// The buffer size of an idle connection.
@@ -68,7 +68,7 @@ pub(crate) struct Connection {
     client: Arc<Client>,
     stream: Stream,
     buffer: BytesMut,
-    stopping: watch::Receiver<bool>,
+    stopping: watch::Receiver<Phase>,
     last_request_id: i32,
     /// The memory of the current message and its reply.
     memory: Reservation,
@@ -175,7 +175,7 @@ impl Connection {
                 }
                 Err(reason) => return Err(reason),
             };
-            if self.buffer.is_empty() && *self.stopping.borrow() {
+            if self.buffer.is_empty() && *self.stopping.borrow() == Phase::Closing {
                 return Ok(None);
             }
             if self.buffer.is_empty() && self.buffer.capacity() > BUFFER_BYTES_KEPT {

@@ -42,12 +42,16 @@ enum Repeatable {
 }
 
 impl Repeatable {
-    fn of(body: RawDoc<'_>, is_stream: impl FnOnce(CursorId) -> bool) -> Option<Repeatable> {
+    fn of(
+        body: RawDoc<'_>,
+        is_first_commit: bool,
+        is_stream: impl FnOnce(CursorId) -> bool,
+    ) -> Option<Repeatable> {
         let (name, target) = body.iter().next()?;
         let has = |field: &str| body.get(field).is_some();
         Some(match command::find(name)?.name {
             "hello" if has("maxAwaitTimeMS") => Repeatable::Monitor,
-            "commitTransaction" if is_retried_commit(body) => Repeatable::Write,
+            "commitTransaction" if !is_first_commit && may_be_retry(body) => Repeatable::Write,
             "commitTransaction" | "abortTransaction" => Repeatable::TransactionEnd,
             _ if has("startTransaction") => Repeatable::FirstStatement,
             _ if has("autocommit") => Repeatable::Statement,
@@ -78,8 +82,9 @@ impl Repeatable {
     }
 }
 
-/// Drivers select a node anew for the retry of a commit, and add a `wtimeout`. With `timeoutMS` they add none, but retry again and again.
-fn is_retried_commit(commit: RawDoc<'_>) -> bool {
+/// Drivers select a node anew for the retry of a commit, and add a `wtimeout` unless the application has set one. With `timeoutMS` they add
+/// none, but retry again and again.
+fn may_be_retry(commit: RawDoc<'_>) -> bool {
     matches!(commit.get("writeConcern"), Some(Value::Document(concern)) if concern.get("wtimeout").is_some())
 }
 
@@ -87,7 +92,8 @@ fn is_retried_commit(commit: RawDoc<'_>) -> bool {
 pub(crate) async fn dismissal(state: &WireState, client: &Client, request: &Request) -> Option<Box<Reply>> {
     loop {
         client.impaired.notified().await;
-        let kind = Repeatable::of(request.body.as_raw(), |cursor| {
+        let is_first_commit = client.running.lock().is_first_commit;
+        let kind = Repeatable::of(request.body.as_raw(), is_first_commit, |cursor| {
             state.backend.cursor_watch(cursor).is_some()
                 || (cursor == DEFERRED_CURSOR && client.is_load_balanced())
         });
@@ -137,7 +143,14 @@ mod tests {
             (doc! { "getMore": 2_i64 }, None),
         ] {
             let body = DocBuf::encode(&command).expect("encodes");
-            assert_eq!(Repeatable::of(body.as_raw(), |cursor| cursor.0 == 1), expected, "{command}");
+            assert_eq!(Repeatable::of(body.as_raw(), false, |cursor| cursor.0 == 1), expected, "{command}");
         }
+    }
+
+    #[test]
+    fn a_first_commit_is_no_retry_even_with_the_applications_timeout() {
+        let commit = DocBuf::encode(&doc! { "commitTransaction": 1, "writeConcern": { "wtimeout": 5_000 } });
+        let kind = Repeatable::of(commit.expect("encodes").as_raw(), true, |_| false);
+        assert_eq!(kind, Some(Repeatable::TransactionEnd));
     }
 }

@@ -111,7 +111,12 @@ pub(crate) async fn run(
     match offload.data_wait() {
         // What is left would only dilute the latencies of other reads.
         Some(waited) => elapsed = elapsed.saturating_sub(waited),
-        None => record_latency(state, spec, elapsed),
+        None => {
+            record_latency(state, spec, elapsed);
+            if matches!(spec.latency, LatencyKind::Read | LatencyKind::Write) {
+                client.note_work(now);
+            }
+        }
     }
     state.usage.record(spec.name, spec.latency, || namespace(request.body.as_raw()), now, elapsed);
     let reply = match &outcome {

@@ -71,6 +71,7 @@ mod dispatch;
 // Where requests come from, and what else `server` calls.
 mod connection;
 mod listener;
+mod planned_stop;
 mod early_clients;
 pub mod browser;
 mod password_reset;
@@ -88,6 +89,7 @@ pub use issuer_keys::IssuerKeys;
 pub use listener::serve;
 pub use other_cluster::cluster_key;
 pub use password_reset::PasswordReset;
+pub use planned_stop::let_clients_leave;
 pub use replica_set::{OwnNode, REPLICA_SET_LABEL};
 pub use startup_parameters::StartupParameters;
 pub use state::{Settings, WireState};

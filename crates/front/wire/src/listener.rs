@@ -119,6 +119,12 @@ async fn run(state: Arc<WireState>, client: Arc<Client>, stream: TcpStream) {
     }
     let tls::Accepted { stream, certificate } = match secure(&state, stream).await {
         Ok(accepted) => accepted,
+        Err(error)
+            if error.kind() == io::ErrorKind::Unsupported && state.refusals.note(state.clock.monotonic()) =>
+        {
+            warn!(peer = %client.peer, "a client was refused: {error}");
+            return;
+        }
         Err(error) => {
             debug!(connection = client.id, peer = %client.peer, %error, "no TLS handshake");
             return;

@@ -119,6 +119,15 @@ struct Impairment {
     last_connection: u64,
 }
 
+/// How far a stop has come (`planned_stop`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Serving,
+    Slow,
+    Quiescing,
+    Closing,
+}
+
 /// The state that all client connections of a node share.
 pub struct WireState {
     pub(crate) backend: Arc<dyn Backend>,
@@ -152,7 +161,7 @@ pub struct WireState {
     /// See [`WireState::confirm_primary`].
     pub(crate) confirmed_primary: Mutex<Timestamp>,
     impairment: Mutex<Option<Impairment>>,
-    stopping: watch::Sender<bool>,
+    phase: watch::Sender<Phase>,
 }
 
 impl WireState {
@@ -196,7 +205,7 @@ impl WireState {
             topologies: Topologies::default(),
             confirmed_primary: Mutex::default(),
             impairment: Mutex::default(),
-            stopping: watch::Sender::new(false),
+            phase: watch::Sender::new(Phase::Serving),
         }
     }
 
@@ -358,17 +367,26 @@ impl WireState {
 
     /// Starts the shutdown: idle connections close immediately, others after their running command.
     pub fn stop(&self) {
-        self.stopping.send_replace(true);
+        self.enter(Phase::Closing);
     }
 
-    /// Whether [`WireState::stop`] was called.
+    /// Goes on to a later phase of the stop.
+    pub(crate) fn enter(&self, next: Phase) {
+        self.phase.send_modify(|phase| *phase = next.max(*phase));
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    /// Whether a stop has begun.
     pub fn is_stopping(&self) -> bool {
-        *self.stopping.borrow()
+        self.phase() > Phase::Serving
     }
 
-    /// Receives true when [`WireState::stop`] is called.
-    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
-        self.stopping.subscribe()
+    /// Receives each phase of the stop.
+    pub(crate) fn stopping(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
     }
 
     /// The authority of a client, whether or not it is checked.
@@ -397,8 +415,8 @@ impl WireState {
     }
 }
 
-/// Waits until the shutdown starts. Returns immediately if it has already started.
-pub(crate) async fn stop_requested(stopping: &mut watch::Receiver<bool>) {
+/// Waits until connections must close. Returns immediately if they already must.
+pub(crate) async fn stop_requested(stopping: &mut watch::Receiver<Phase>) {
     // An error means that the state was dropped, which also ends the node.
-    drop(stopping.wait_for(|stopping| *stopping).await);
+    drop(stopping.wait_for(|phase| *phase == Phase::Closing).await);
 }

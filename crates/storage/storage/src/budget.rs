@@ -16,7 +16,7 @@ use std::time::Duration;
 use base::{Code, Error};
 use parking_lot::Mutex;
 
-use crate::{Fault, Result};
+use crate::{Fault, Result, blocking};
 
 const MIB: u64 = 1 << 20;
 /// The ballast is half of the reserve, up to this size.
@@ -59,6 +59,10 @@ impl Purpose {
 pub trait Volume: fmt::Debug + Send + Sync {
     /// The free space, without the ballast.
     fn free_bytes(&self) -> Result<u64>;
+    /// The used and the total bytes of the disk at the last measurement of its free space.
+    fn usage(&self) -> (u64, u64) {
+        (0, 0)
+    }
     /// The present size of the ballast.
     fn ballast_bytes(&self) -> u64;
     /// Frees a piece of the ballast. Returns false if none is left.
@@ -151,6 +155,11 @@ impl DiskBudget {
         self.shared.as_ref().map_or(u64::MAX, |shared| shared.free_bytes.load(Ordering::Relaxed))
     }
 
+    /// See [`Volume::usage`].
+    pub fn usage(&self) -> (u64, u64) {
+        self.shared.as_ref().map_or((0, 0), |shared| shared.volume.usage())
+    }
+
     /// The free space that clients' writes leave.
     pub fn reserve_bytes(&self) -> u64 {
         self.shared.as_ref().map_or(0, |shared| shared.reserve_bytes)
@@ -217,7 +226,7 @@ impl DiskBudget {
 
 impl Shared {
     fn measure(&self) -> Result<u64> {
-        let _measuring = self.measuring.lock();
+        let _measuring = blocking(|| self.measuring.lock());
         let free_bytes = self.volume.free_bytes()?;
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
         let stopped = Purpose::ALL.into_iter().filter(|purpose| self.usable(*purpose) < self.floor(*purpose));

@@ -29,6 +29,7 @@ use self::keys::SavedKeys;
 use self::lock::{DirectoryLock, LOCK_FILE};
 pub use self::mailbox::Mailbox;
 pub use self::set_aside::SetAside;
+use crate::blocking::{blocking, note_directory};
 use crate::files::{create_folder, if_present, io, sync_folder};
 use crate::{Fault, Keyring, MasterKey, Result};
 
@@ -66,6 +67,7 @@ impl DataDirectory {
         // Before anything is written, even the lock file.
         SavedKeys::read(path, masters)?;
         create_folder(path)?;
+        note_directory(path);
         let lock = DirectoryLock::exclusive(path)?;
         set_aside::finish(path)?;
         replacement::finish(path)?;
@@ -174,9 +176,12 @@ impl DataDirectory {
         free_bytes(&self.path)
     }
 
-    /// The size of that disk, in bytes.
-    pub fn disk_bytes(&self) -> Result<u64> {
-        disk_facts(&self.path).map(|facts| facts.f_blocks.saturating_mul(facts.f_frsize))
+    /// Changes saved files or the certificate. Others may wait for the lock as long as for the disk.
+    fn while_saving<T>(&self, work: impl FnOnce() -> T) -> T {
+        blocking(|| {
+            let _saving = self.saving.lock();
+            work()
+        })
     }
 }
 
@@ -192,7 +197,7 @@ fn remove_derived(directory: &Path) -> Result<()> {
 }
 
 fn disk_facts(path: &Path) -> Result<rustix::fs::StatVfs> {
-    rustix::fs::statvfs(path).map_err(|error| {
+    blocking(|| rustix::fs::statvfs(path)).map_err(|error| {
         Fault::io(format!("asking for the free space of {} failed: {error}", path.display()))
     })
 }

@@ -14,6 +14,7 @@ mod check;
 mod erase;
 mod format;
 mod items;
+mod os_files;
 mod padded;
 mod record;
 mod rewrite;
@@ -33,12 +34,13 @@ use base::{LogIndex, ReplicaId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::eraftpb::Entry;
-use raft_engine::env::{DefaultFileSystem, FileSystem};
+use raft_engine::env::FileSystem;
 use raft_engine::{Command, MessageExt, ReadableSize, RecoveryMode};
 
 pub use self::erase::LogErasure;
 use self::format::LogFolder;
 use self::items::{add_batch, from_engine};
+pub use self::os_files::OsLogFiles;
 use self::record::{RecordedFiles, Recorder};
 pub use self::salvage::SalvagedLog;
 use self::upkeep::{LogFiles, RecordThread};
@@ -96,7 +98,7 @@ impl Default for LogOptions {
 }
 
 /// The [`RaftLog`] on disk. `F` is its file system, where tests inject faults.
-pub struct EngineRaftLog<F: FileSystem = DefaultFileSystem> {
+pub struct EngineRaftLog<F: FileSystem = OsLogFiles> {
     /// First, so that it ends while the files are open.
     _recording: RecordThread,
     files: Arc<LogFiles<F>>,
@@ -132,7 +134,7 @@ impl MessageExt for EntryIndexed {
 impl EngineRaftLog {
     /// Opens the Raft log in `path`, or creates it.
     pub fn open(path: &Path, options: &LogOptions) -> Result<EngineRaftLog> {
-        EngineRaftLog::open_with_file_system(path, options, Arc::new(DefaultFileSystem))
+        EngineRaftLog::open_with_file_system(path, options, Arc::new(OsLogFiles))
     }
 }
 

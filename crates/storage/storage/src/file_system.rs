@@ -4,10 +4,12 @@
 //! after [`FileSystem::sync_folder`], a rename is atomic, and a torn write damages no bytes but its own.
 
 use std::fmt::Debug;
-use std::fs::{DirBuilder, File};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::Result;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+use crate::blocking::{blocking, has_file_server};
 
 /// Files and folders.
 pub trait FileSystem: Debug + Send + Sync + 'static {
@@ -39,7 +41,7 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     #[track_caller]
     fn sync_folder(&self, folder: &Path) -> Result<()>;
 
-    /// Whether the duration of its reads may decide anything. A simulation must not depend on real time.
+    /// Whether the duration of its reads may decide anything. A simulation must not depend on real time, and a file server may hang.
     fn has_real_timing(&self) -> bool {
         false
     }
@@ -73,73 +75,91 @@ pub trait OpenFile: Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub struct OsFileSystem;
 
-struct OsFile(File);
+/// `None` only while it is closed, which waits for a file server too.
+struct OsFile(Option<File>);
+
+impl OsFile {
+    fn open(options: &OpenOptions, path: &Path) -> Result<Box<dyn OpenFile>> {
+        Ok(Box::new(OsFile(Some(blocking(|| options.open(path))?))))
+    }
+
+    fn file(&self) -> &File {
+        self.0.as_ref().expect("it is open")
+    }
+}
+
+impl Drop for OsFile {
+    fn drop(&mut self) {
+        blocking(|| self.0 = None);
+    }
+}
 
 impl FileSystem for OsFileSystem {
     fn create(&self, path: &Path, mode: u32) -> Result<Box<dyn OpenFile>> {
-        Ok(Box::new(OsFile(File::options().write(true).create_new(true).mode(mode).open(path)?)))
+        OsFile::open(File::options().write(true).create_new(true).mode(mode), path)
     }
 
     fn open(&self, path: &Path) -> Result<Box<dyn OpenFile>> {
-        Ok(Box::new(OsFile(File::open(path)?)))
+        OsFile::open(File::options().read(true), path)
     }
 
     fn open_writable(&self, path: &Path) -> Result<Box<dyn OpenFile>> {
-        Ok(Box::new(OsFile(File::options().write(true).open(path)?)))
+        OsFile::open(File::options().write(true), path)
     }
 
     fn file_bytes(&self, path: &Path) -> Result<u64> {
-        Ok(path.metadata()?.len())
+        Ok(blocking(|| path.metadata())?.len())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        std::fs::rename(from, to)
+        blocking(|| std::fs::rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        std::fs::remove_file(path)
+        blocking(|| std::fs::remove_file(path))
     }
 
     fn create_folder(&self, path: &Path, mode: u32) -> Result<()> {
-        DirBuilder::new().mode(mode).create(path)
+        blocking(|| DirBuilder::new().mode(mode).create(path))
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<PathBuf>> {
-        std::fs::read_dir(folder)?.map(|item| Ok(item?.path())).collect()
+        blocking(|| std::fs::read_dir(folder)?.map(|item| Ok(item?.path())).collect())
     }
 
     fn sync_folder(&self, folder: &Path) -> Result<()> {
-        File::open(folder)?.sync_all()
+        blocking(|| File::open(folder)?.sync_all())
     }
 
     fn has_real_timing(&self) -> bool {
-        true
+        !has_file_server()
     }
 }
 
 impl OpenFile for OsFile {
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> bool {
-        crate::page_cache::read(&self.0, buffer, offset)
+        crate::page_cache::read(self.file(), buffer, offset)
     }
 
+    /// Its caller decides how to wait (`misses`).
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        self.file().read_exact_at(buffer, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
-        self.0.write_all_at(bytes, offset)
+        blocking(|| self.file().write_all_at(bytes, offset))
     }
 
     fn bytes(&self) -> Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(blocking(|| self.file().metadata())?.len())
     }
 
     fn resize(&self, bytes: u64) -> Result<()> {
-        self.0.set_len(bytes)
+        blocking(|| self.file().set_len(bytes))
     }
 
     fn sync(&self) -> Result<()> {
-        self.0.sync_data()
+        blocking(|| self.file().sync_data())
     }
 }
 

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::file_system::{FileSystem, OsFileSystem};
-use crate::{Fault, Result};
+use crate::{Fault, Result, blocking};
 
 /// The mode of a file that only its owner can read.
 pub(crate) const PRIVATE_FILE: u32 = 0o600;
@@ -72,7 +72,7 @@ impl dyn FileSystem {
     pub(crate) fn read_if_present(&self, path: &Path) -> Result<Option<Vec<u8>>> {
         let contents = self.open(path).and_then(|file| {
             let mut contents = vec![0; file.bytes()? as usize];
-            file.read_at(&mut contents, 0).map(|()| contents)
+            blocking(|| file.read_at(&mut contents, 0)).map(|()| contents)
         });
         io("reading", path, if_present(contents))
     }

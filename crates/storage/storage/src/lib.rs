@@ -10,6 +10,7 @@
 
 // What the crates above use: faults, and the interfaces of the store and of the Raft log.
 pub mod fault;
+mod blocking;
 pub mod budget;
 mod progress;
 mod pacer;
@@ -46,6 +47,7 @@ mod disk_store;
 pub mod memory;
 
 pub use allocator::{allocated_bytes, set_purge};
+pub use blocking::blocking;
 pub use budget::{DiskBudget, DiskReservation, Purpose, Shortage, Volume};
 pub use cursor::{Chunk, Cursor, Pair};
 pub use directory::{DataDirectory, Format, Identity, SetAside};

@@ -9,6 +9,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
+use crate::blocking::has_file_server;
+
 /// A read is slow beyond this time, plus a microsecond for each KiB.
 const QUICK_US_MAX: u64 = 250;
 /// So many slow reads among the last 32 begin a pause. Fewer may only have lost their CPU.
@@ -58,7 +60,7 @@ pub(crate) fn read(file: &File, buffer: &mut [u8], offset: u64) -> bool {
                 read => return read == Ok(buffer.len()),
             }
         }
-        file.read_exact_at(buffer, offset).is_ok()
+        !has_file_server() && file.read_exact_at(buffer, offset).is_ok()
     })
 }
 

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use base::spill::BUFFER_BYTES;
 use base::{Code, Error, SpillArea, SpillFile};
 
+use crate::blocking::blocking;
 use crate::encryption::{ENVELOPE_BYTES, Key, Location};
 use crate::{DataDirectory, DiskBudget, DiskReservation, Fault, Purpose, Result};
 
@@ -92,7 +93,7 @@ impl SpillArea for TemporaryFiles {
     fn create(&self) -> base::Result<Box<dyn SpillFile>> {
         let number = self.shared.created.fetch_add(1, Ordering::Relaxed);
         let path = self.shared.folder.join(number.to_string());
-        File::create_new(&path).map_err(|error| failed(&path, &error))?;
+        blocking(|| File::create_new(&path).map(drop)).map_err(|error| failed(&path, &error))?;
         let unopened = UnopenedFile {
             path: path.clone(),
             read_bytes: 0,
@@ -201,11 +202,13 @@ impl Envelopes {
 
 impl Write for UnopenedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut file = File::options().append(true).open(&self.path)?;
-        match &mut self.envelopes {
-            Some(envelopes) => envelopes.write(file, bytes),
-            None => file.write(bytes),
-        }
+        blocking(|| {
+            let mut file = File::options().append(true).open(&self.path)?;
+            match &mut self.envelopes {
+                Some(envelopes) => envelopes.write(file, bytes),
+                None => file.write(bytes),
+            }
+        })
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -215,11 +218,13 @@ impl Write for UnopenedFile {
 
 impl Read for UnopenedFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let file = File::open(&self.path)?;
-        let read = match &mut self.envelopes {
-            Some(envelopes) => envelopes.read(&file, buffer),
-            None => file.read_at(buffer, self.read_bytes),
-        };
+        let read = blocking(|| {
+            let file = File::open(&self.path)?;
+            match &mut self.envelopes {
+                Some(envelopes) => envelopes.read(&file, buffer),
+                None => file.read_at(buffer, self.read_bytes),
+            }
+        });
         read.inspect(|count| self.read_bytes += *count as u64)
     }
 }
@@ -310,7 +315,7 @@ impl Drop for TemporaryFile {
     fn drop(&mut self) {
         self.content = Content::Closed;
         // If this fails, the next start removes the file.
-        let _ = std::fs::remove_file(&self.path);
+        let _ = blocking(|| std::fs::remove_file(&self.path));
         self.shared.give_back(self.granted);
     }
 }

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use rustix::stdio::{dup2_stderr, dup2_stdout};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::spawn_blocking;
 
 use super::given::Given;
 use crate::failure::Failure;
@@ -90,22 +91,20 @@ impl Drop for Redirection {
     }
 }
 
-/// SIGUSR1 rotates the file, and SIGUSR2 asks for a backtrace. Needs a runtime.
+/// SIGUSR1 rotates the file, and SIGUSR2 asks for a backtrace. Needs a runtime, which must not wait for the log.
 pub(super) fn handle_signals(file: Option<LogFile>) -> io::Result<()> {
     let mut backtraces = signal(SignalKind::user_defined2())?;
     tokio::spawn(async move {
         while backtraces.recv().await.is_some() {
-            note(
-                "SIGUSR2 is ignored: PSDB logs no backtraces. db.currentOp() and 'psdb top' show what the node does",
-            );
+            let text = "SIGUSR2 is ignored: PSDB logs no backtraces. db.currentOp() and 'psdb top' show what the node does";
+            let _ = spawn_blocking(move || note(text)).await;
         }
     });
     let mut requests = signal(SignalKind::user_defined1())?;
     tokio::spawn(async move {
         while requests.recv().await.is_some() {
-            if let Some(Err(error)) = file.as_ref().map(|file| file.begin(file.rotates_by_renaming)) {
-                note(error);
-            }
+            let Some(file) = file.clone() else { continue };
+            let _ = spawn_blocking(move || file.begin(file.rotates_by_renaming).unwrap_or_else(note)).await;
         }
     });
     Ok(())

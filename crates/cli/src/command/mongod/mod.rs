@@ -171,7 +171,7 @@ fn serve(
 
 fn node_failure(failure: server::Failure) -> Failure {
     let exit_code = match failure {
-        server::Failure::Options(_) => EXIT_OPTIONS,
+        server::Failure::Options(_) | server::Failure::Name(_) => EXIT_OPTIONS,
         server::Failure::Listen(_) => EXIT_NETWORK,
         _ => EXIT_FAILED,
     };

@@ -560,6 +560,14 @@ impl Transactions {
         }));
     }
 
+    /// See `router::TransactionBackend::is_transaction_open`.
+    pub fn is_open(&self, cx: &OperationContext) -> bool {
+        let now = self.cluster.clock.monotonic();
+        let known =
+            session_of(cx).and_then(|session| self.registry.find(session, cx.user, number_of(cx)?, now));
+        matches!(known, Ok((Phase::Open(_), _)))
+    }
+
     /// See `router::TransactionBackend::committed_namespaces`.
     pub fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>> {
         let id = TransactionId { session: session_of(cx)?, number: number_of(cx)? };

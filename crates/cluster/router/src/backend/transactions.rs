@@ -27,6 +27,8 @@ pub trait TransactionBackend: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<()>>;
     /// Aborts the transaction of the context because a statement has failed, unless its commit was sent.
     fn fail_transaction(&self, cx: &OperationContext);
+    /// Whether the transaction of the context runs on this node, and no commit of it has begun.
+    fn is_transaction_open(&self, cx: &OperationContext) -> bool;
     /// What the client needs to commit the transaction of the context through another node.
     fn recovery_token(&self, cx: &OperationContext) -> DocBuf;
     /// The collections that the committed transaction of the context has written to. Fails with `WriteConcernFailed` (64) if
@@ -53,6 +55,10 @@ impl TransactionBackend for Router {
 
     fn fail_transaction(&self, cx: &OperationContext) {
         self.coordinator.transactions.fail(cx);
+    }
+
+    fn is_transaction_open(&self, cx: &OperationContext) -> bool {
+        self.coordinator.transactions.is_open(cx)
     }
 
     fn recovery_token(&self, cx: &OperationContext) -> DocBuf {

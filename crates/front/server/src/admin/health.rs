@@ -12,6 +12,7 @@ use rpc::Network;
 use storage::{DiskStore, GroupCommitWriter};
 
 use super::{ClusterHealth, page};
+use crate::heartbeat::{Heartbeat, UNHEALTHY_AFTER, UNREADY_AFTER};
 use crate::startup::Startup;
 
 /// The state of the node.
@@ -19,6 +20,7 @@ pub(crate) struct NodeView {
     clock: Arc<dyn Clock>,
     started: MonoTime,
     pub(crate) startup: Startup,
+    heartbeat: Arc<Heartbeat>,
     /// What a node without a cluster waits for.
     pub(crate) waiting: tokio::sync::watch::Sender<Option<String>>,
     host: OnceLock<Host>,
@@ -42,11 +44,12 @@ pub(crate) struct Running {
 }
 
 impl NodeView {
-    /// The view of a node that is starting.
+    /// The view of a node that is starting in the current runtime.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> NodeView {
         NodeView {
             started: clock.monotonic(),
             startup: Startup::new(clock.clone()),
+            heartbeat: Heartbeat::start(clock.clone()),
             clock,
             waiting: Default::default(),
             host: OnceLock::new(),
@@ -85,8 +88,9 @@ impl NodeView {
         self.clock.monotonic().since(self.started).as_secs_f64()
     }
 
-    /// Fails with the storage fault that will stop the node, if there is one, and if its start is stuck.
+    /// Fails with the storage fault that will stop the node, if there is one, and if its start or its runtime is stuck.
     pub(crate) fn health(&self) -> Result<(), String> {
+        self.heartbeat.check(UNHEALTHY_AFTER)?;
         match self.host.get().and_then(|host| host.fault_latch().get()) {
             Some(fault) => Err(format!("storage fault: {fault}")),
             None => self.startup.state().transpose().map(drop),
@@ -96,6 +100,7 @@ impl NodeView {
     /// Fails with the reason if the node does not serve clients.
     pub(crate) fn readiness(&self) -> Result<(), String> {
         self.health()?;
+        self.heartbeat.check(UNREADY_AFTER)?;
         let missing = |sentence: &str| Err(sentence.to_owned());
         if let Some(doing) = self.startup.state() {
             return missing(&doing?);

@@ -17,6 +17,7 @@ use wire::metrics::{Counter, Metrics};
 use super::exposition::Exposition;
 use super::health::{NodeView, Running};
 use crate::facts;
+use crate::logging::QUEUE;
 
 /// Collects the page. Before the node serves clients, it only has the metrics of the process.
 pub(super) fn collect(view: &NodeView) -> Result<String, String> {
@@ -54,6 +55,11 @@ fn node(out: &mut Exposition, view: &NodeView) {
     out.gauge("psdb_uptime_seconds", "Time since the node was started.", view.uptime_seconds());
     let ready = if view.readiness().is_ok() { 1.0 } else { 0.0 };
     out.gauge("psdb_ready", "1 while /readyz answers 200, else 0.", ready);
+    out.counter(
+        "psdb_log_lines_lost_total",
+        "Lines that could not be written to the log.",
+        number(QUEUE.dropped()),
+    );
 }
 
 fn process(out: &mut Exposition) {

@@ -21,7 +21,7 @@ use super::parts::CATALOG_CHECK_INTERVAL;
 use crate::certificates::{self, Certificates};
 use crate::logging::RecentLog;
 use crate::runtime::spawn;
-use crate::{audit, secret_files, surroundings};
+use crate::{audit, secret_files, setup, surroundings};
 
 /// Interval for removing idle cursors.
 const CURSOR_SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -50,6 +50,7 @@ pub(super) fn start(
         spawn(router.clone().keep_scrubbed()),
         spawn(router.clone().keep_indexed()),
         spawn(secret_files::watch(&ground.settings, ground.warnings.clone())),
+        spawn(setup::watch_expiries(&ground.settings, certificates.clone())),
         spawn(sweep_cursors(router.clone())),
         spawn(limit_pinned(router.clone())),
         spawn(follow_names(host.clone(), recent.clone())),

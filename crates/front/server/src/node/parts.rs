@@ -84,6 +84,7 @@ impl Foundation {
             host: self.published.host.clone(),
             authorities_file: self.settings.authorities_file.clone(),
             issued: Default::default(),
+            file_expiries: Default::default(),
         })
     }
 
@@ -213,13 +214,13 @@ impl Foundation {
         router: Arc<OnceLock<Weak<Router>>>,
         certificates: Arc<Certificates>,
     ) -> Arc<dyn Fn() -> bson::Document + Send + Sync> {
-        let (clock, directory) = (self.clock.clone(), self.directory.clone());
+        let (clock, disk) = (self.clock.clone(), self.disk.budget.clone());
         let started = clock.monotonic();
         let encryption = self.encryption.clone();
         let admin = self.admin.as_ref().map(|admin| self.published.of(admin.address()));
         let (warnings, settings) = (self.warnings.clone(), self.settings.clone());
         Arc::new(move || {
-            let mut status = process_status(clock.monotonic().since(started), &directory, admin.as_deref());
+            let mut status = process_status(clock.monotonic().since(started), &disk, admin.as_deref());
             status.insert("warnings", warnings.all());
             let setup = bson::serialize_to_document(&setup::describe(&settings, &certificates));
             status.insert(wire::NodeSetup::FIELD, setup.expect("BSON has all its types"));

@@ -28,6 +28,7 @@ use tls::{Credential, Expected, node_name};
 use tracing::{error, warn};
 
 use crate::address_book::{self, Addresses};
+use crate::logging::QUEUE;
 use crate::place::{Enrolment, JoiningNode, joined, random_id};
 use crate::{Failure, certificates};
 
@@ -126,11 +127,11 @@ pub(crate) async fn dismiss_given_up(host: Host, network: Network) {
 pub(crate) async fn report_lost_writes(directory: Arc<DataDirectory>, router: Arc<Router>, host: Host) {
     let report = async {
         let Some(formers) = load::<Vec<Identity>>(&directory, LOST_WRITES_FILE)? else { return Ok(()) };
-        let (folders, catalog) = (directory.data_set_aside()?, host.catalog_state());
+        let (folders, catalog) = (storage::blocking(|| directory.data_set_aside())?, host.catalog_state());
         for former in formers {
             let aside = folders.iter().find(|aside| aside.identity.as_ref() == Some(&former));
             let folder = aside.map_or_else(|| directory.path().to_owned(), |aside| aside.folder.clone());
-            let folder = folder.canonicalize().unwrap_or(folder).display().to_string();
+            let folder = storage::blocking(|| folder.canonicalize()).unwrap_or(folder).display().to_string();
             let former = former.node_id;
             let node =
                 catalog.as_ref().map_or_else(|| Catalog::unnamed(former), |catalog| catalog.name_of(former));
@@ -182,6 +183,7 @@ pub(crate) fn restart(failure: Failure, served: Option<Duration>) -> Failure {
         );
     }
     warn!(%fault, "this node cannot use its data directory, and starts again to be rebuilt from other nodes");
+    QUEUE.flush();
     // On Linux this is the running program, even if its file was replaced for an upgrade.
     let program = match cfg!(target_os = "linux") {
         true => Ok("/proc/self/exe".into()),
@@ -195,6 +197,15 @@ pub(crate) fn restart(failure: Failure, served: Option<Duration>) -> Failure {
     });
     error!(%error, "cannot execute the program again");
     advised("Move the data directory away, and start the node with --join")
+}
+
+/// Linux names a process after the file that it has executed, which for a rebuilt node is `exe`. Call it before any thread starts.
+pub(crate) fn restore_process_name() {
+    let program = crate::command_line::arguments().next().filter(|_| inherited().is_some());
+    if let Some(name) = program.as_deref().and_then(|program| std::path::Path::new(program).file_name()) {
+        // Other systems lack the file, and have kept the name.
+        let _ = std::fs::write("/proc/self/comm", name.as_encoded_bytes());
+    }
 }
 
 /// What the previous program of this process has passed on.

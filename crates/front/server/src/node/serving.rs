@@ -24,7 +24,7 @@ use crate::erasure::Erasure;
 use crate::facts::ProcessFacts;
 use crate::founding::Founding;
 use crate::legacy::Migration;
-use crate::logging::RecentLog;
+use crate::logging::{QUEUE, RecentLog};
 use crate::runtime::spawn;
 use crate::{Failure, identity_providers, password_reset};
 
@@ -42,6 +42,7 @@ impl Foundation {
         let facts = ProcessFacts {
             settings: self.settings.clone(),
             host: host.clone(),
+            disk: self.disk.budget.clone(),
             log_statistics: Box::new(move || writer.statistics()),
             recent,
         };
@@ -120,7 +121,7 @@ impl Foundation {
         let erasure = Erasure::new(self.directory.clone(), &engines, host.clone(), self.warnings.clone());
         background.push(spawn(erasure.clone().run()));
         background.push(spawn(erasure.clone().erase_histories(router.clone())));
-        router.set_disk_size(self.directory.disk_bytes()?);
+        router.set_disk_size(self.disk.budget.usage().1);
         let cluster_health = Arc::new(crate::admin::ClusterHealth::default());
         background.push(spawn(cluster_health.clone().keep(router.clone())));
         self.view.set_running(Running {
@@ -155,6 +156,7 @@ impl Foundation {
             erasure,
             network,
             founding,
+            stop_grace: self.settings.stop_grace,
             background,
             stop_peers: self.stop_peers,
             serving_peers: self.serving_peers,
@@ -162,6 +164,8 @@ impl Foundation {
         if server.founding.is_abandoned() {
             return Ok(server);
         }
+        // Whoever waits for the port file finds the warnings of the start in the log.
+        QUEUE.flush();
         if let Some(path) = &self.settings.port_file {
             write_port_file(path, self.address.port())?;
         }

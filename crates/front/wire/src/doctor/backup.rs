@@ -1,5 +1,6 @@
 //! Whether there is a recent backup that has been read back. The best one counts.
 
+use base::namespace::RESTORE_PREFIX;
 use base::words::listed;
 use bson::Document;
 
@@ -18,7 +19,7 @@ pub(super) fn check(evidence: &Evidence) -> Vec<Finding> {
     let mut findings = vec![best.unwrap_or_else(|| {
         Finding::problem("No backup is known. Copies do not help against a wrong drop or update.", CREATE)
     })];
-    findings.extend(unlogged(evidence));
+    findings.extend(unlogged(evidence).into_iter().chain(unfinished_restore(evidence)));
     findings
 }
 
@@ -32,6 +33,20 @@ fn unlogged(evidence: &Evidence) -> Option<Finding> {
         Finding::warning(
             format!("Without a change log, {} cannot be backed up.", listed(&names)),
             "If you need this data, run `collMod` with `psdbChangeLog: true`.",
+        )
+    })
+}
+
+/// The cluster cannot tell whether the command still runs.
+fn unfinished_restore(evidence: &Evidence) -> Option<Finding> {
+    let names = documents(&evidence.health, "collections").map(|collection| text(collection, "name"));
+    let is_temporary =
+        |name: &&str| name.split_once('.').is_some_and(|(_, own)| own.starts_with(RESTORE_PREFIX));
+    let names = Vec::from_iter(names.filter(is_temporary));
+    (!names.is_empty()).then(|| {
+        Finding::warning(
+            format!("A restore has not completed, and keeps its work in {}.", listed(&names)),
+            "If it no longer runs, repeat the same `psdb backup restore`, which continues it, or drop these collections.",
         )
     })
 }

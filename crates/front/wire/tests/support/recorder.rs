@@ -484,6 +484,10 @@ impl TransactionBackend for Recorder {
         DocBuf::encode(&bson::doc! { "collection": 7_i64 }).expect("it is small")
     }
 
+    fn is_transaction_open(&self, _: &OperationContext) -> bool {
+        true
+    }
+
     fn committed_namespaces(&self, _: &OperationContext) -> Result<Vec<Namespace>> {
         Ok(vec![Namespace::new("shop", "written")?])
     }

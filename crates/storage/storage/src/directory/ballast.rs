@@ -11,10 +11,12 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
 use super::metrics::BLOCK_BYTES;
-use super::{DataDirectory, free_bytes};
+use super::{DataDirectory, disk_facts, free_bytes};
 use crate::files::{PRIVATE_FILE, create_folder};
-use crate::{Result, Volume};
+use crate::{Result, Volume, blocking};
 
 const FOLDER: &str = "ballast";
 const PIECES: u64 = 16;
@@ -28,13 +30,16 @@ pub struct DirectoryVolume {
     piece_bytes: u64,
     /// The size of the ballast when it was last counted.
     ballast_bytes: AtomicU64,
+    /// See [`Volume::usage`].
+    usage: Mutex<(u64, u64)>,
 }
 
 impl DataDirectory {
     /// The disk of this directory, with a ballast of this size if there is room for it.
     pub fn volume(&self, ballast_bytes: u64) -> DirectoryVolume {
         let (directory, piece_bytes) = (self.path.clone(), ballast_bytes / PIECES);
-        let volume = DirectoryVolume { directory, piece_bytes, ballast_bytes: 0.into() };
+        let volume =
+            DirectoryVolume { directory, piece_bytes, ballast_bytes: 0.into(), usage: Mutex::default() };
         volume.refill();
         volume
     }
@@ -65,7 +70,14 @@ impl DirectoryVolume {
 
 impl Volume for DirectoryVolume {
     fn free_bytes(&self) -> Result<u64> {
-        free_bytes(&self.directory)
+        let facts = disk_facts(&self.directory)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(facts.f_frsize);
+        *self.usage.lock() = (bytes(facts.f_blocks.saturating_sub(facts.f_bfree)), bytes(facts.f_blocks));
+        Ok(bytes(facts.f_bavail))
+    }
+
+    fn usage(&self) -> (u64, u64) {
+        *self.usage.lock()
     }
 
     fn ballast_bytes(&self) -> u64 {
@@ -73,9 +85,11 @@ impl Volume for DirectoryVolume {
     }
 
     fn release_ballast(&self) -> bool {
-        let is_released = release(&self.directory);
-        self.count();
-        is_released
+        blocking(|| {
+            let is_released = release(&self.directory);
+            self.count();
+            is_released
+        })
     }
 }
 

@@ -20,10 +20,11 @@ impl DataDirectory {
 
     /// Replaces the files durably.
     pub fn set_credentials(&self, credential: &[u8], authorities: &[u8]) -> Result<()> {
-        let _saving = self.saving.lock();
-        super::ballast::make_room(&self.path);
-        replace_file(&self.path.join(AUTHORITIES_FILE), authorities, AUTHORITIES_MODE)?;
-        self.write_credential(credential)
+        self.while_saving(|| {
+            super::ballast::make_room(&self.path);
+            replace_file(&self.path.join(AUTHORITIES_FILE), authorities, AUTHORITIES_MODE)?;
+            self.write_credential(credential)
+        })
     }
 
     pub(super) fn rewrite_credential(&self) -> Result<()> {

@@ -22,20 +22,17 @@ const PLAIN: [&str; 4] = [identity::SPARE, keys::FILE, replacement::REPLACING, s
 impl DataDirectory {
     /// Saves a small file, durably. Only its owner can read it.
     pub fn save(&self, name: &str, contents: &[u8]) -> Result<()> {
-        let _saving = self.saving.lock();
-        save_with(&self.path, name, contents, &self.keyring)
+        self.while_saving(|| save_with(&self.path, name, contents, &self.keyring))
     }
 
     /// What was last saved under this name. Restores a damaged or missing copy from the other one.
     pub fn load(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let _saving = self.saving.lock();
-        load_with(&self.path, name, &self.keyring)
+        self.while_saving(|| load_with(&self.path, name, &self.keyring))
     }
 
     /// Removes a saved file, durably.
     pub fn unsave(&self, name: &str) -> Result<()> {
-        let _saving = self.saving.lock();
-        remove(&self.path, name)
+        self.while_saving(|| remove(&self.path, name))
     }
 
     /// Saves each file again, with the current key.

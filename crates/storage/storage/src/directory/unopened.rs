@@ -15,7 +15,7 @@ impl DataDirectory {
     /// Fails if the directory has the data of MongoDB, and none of PSDB. A node would look as if it had lost that data.
     pub fn check_not_mongodb(path: &Path) -> Result<()> {
         match MONGODB_FILES.iter().find(|name| path.join(name).exists()) {
-            Some(name) if !path.join(IDENTITY_FILE).exists() => Err(Fault::directory(format!(
+            Some(name) if !DataDirectory::has_identity(path) => Err(Fault::directory(format!(
                 "{} is a data directory of MongoDB (it has the file {name}), which PSDB cannot read. Nothing in it was \
                  changed. Start PSDB on an empty directory and MongoDB on this one, and copy the data with 'psdb migrate \
                  --from mongodb://OLD --to mongodb://NEW', or with mongodump and mongorestore.",
@@ -23,6 +23,11 @@ impl DataDirectory {
             ))),
             _ => Ok(()),
         }
+    }
+
+    /// Whether the directory belongs to a node of a cluster.
+    pub fn has_identity(path: &Path) -> bool {
+        path.join(IDENTITY_FILE).exists()
     }
 
     /// The process that has the directory open, if this one can see it. Needs Linux.

@@ -176,9 +176,11 @@ impl<F: FileSystem + 'static> LogFiles<F> {
     /// Runs a read again after a failure, while no purge runs. The engine looks up where entries are, and reads them after it
     /// has released its lock. A purge in between moves them, and removes or recycles their file.
     pub(super) fn read<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
-        read().or_else(|_| {
-            let _no_purge = self.upkeep.lock();
-            read()
+        crate::blocking(|| {
+            read().or_else(|_| {
+                let _no_purge = self.upkeep.lock();
+                read()
+            })
         })
     }
 

@@ -34,6 +34,8 @@ pub(crate) const ABORT: Spec = Spec {
 
 fn commit<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
+        let is_first = call.state.backend.is_transaction_open(&call.context);
+        call.client.running.lock().is_first_commit = is_first;
         call.state.backend.commit_transaction(&call.context, token(call)?.as_ref()).await?;
         Ok(Reply::new().ok())
     }

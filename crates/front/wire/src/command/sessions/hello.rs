@@ -23,7 +23,7 @@ use crate::fields::{Accepts, Field, field, ignored};
 use crate::metrics::LatencyKind;
 use crate::removed_node::is_command_line;
 use crate::replica_set::Topology;
-use crate::state::stop_requested;
+use crate::state::Phase;
 use crate::version::WIRE_VERSION_MAX;
 
 /// The name by which `PSDB_LOG` selects the messages of this file.
@@ -33,6 +33,13 @@ const LOG_TARGET: &str = "wire::command::hello";
 const AWAIT_MS_MAX: u64 = 3_600_000;
 /// How late an impaired node answers, so that drivers prefer even distant nodes (`crate::dismissal`). Far below `connectTimeoutMS`.
 const IMPAIRED_DELAY: Duration = Duration::from_millis(300);
+/// How late a stopping node answers a measurement of the round trip (`crate::planned_stop`). It moves a driver's average by a tenth or
+/// a fifth of that.
+const STOPPING_DELAY: Duration = Duration::from_secs(1);
+/// The same for a handshake. It counts in full, and an operation may be waiting for it.
+const STOPPING_HANDSHAKE_DELAY: Duration = Duration::from_millis(100);
+/// The longest wait of a monitor on a stopping node. Drivers use a new round trip only after the next reply to their monitor.
+const STOPPING_AWAIT_MS_MAX: u64 = 200;
 
 const FIELDS: &[Field] = &[
     field("backpressure", Accepts::Any),
@@ -74,14 +81,14 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         }
         let awaited = awaited(call)?;
         let is_timed = awaited.is_none() && !call.client.is_load_balanced();
-        if is_timed && call.state.impairment().is_some() && is_command_line(call) != Some(true) {
-            tokio::time::sleep(IMPAIRED_DELAY).await;
+        if let Some(delay) = delay(call).filter(|_| is_timed && is_command_line(call) != Some(true)) {
+            tokio::time::sleep(delay).await;
         }
         let topology = match awaited {
             Some((counter, await_ms)) => wait_for_change(call, counter, await_ms).await,
             None => call.state.topology(),
         };
-        if call.state.is_stopping() {
+        if call.state.phase() >= Phase::Quiescing {
             let message = "The server is in quiesce mode and will shut down";
             return Err(Error::new(Code::SHUTDOWN_IN_PROGRESS, message));
         }
@@ -92,6 +99,15 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         Ok(reply)
     }
     .boxed()
+}
+
+/// How late this node answers, if drivers should prefer others.
+fn delay(call: &Call<'_>) -> Option<Duration> {
+    match call.state.phase() {
+        Phase::Slow if call.fields.element("client").is_some() => Some(STOPPING_HANDSHAKE_DELAY),
+        Phase::Slow => Some(STOPPING_DELAY),
+        _ => call.state.impairment().map(|_| IMPAIRED_DELAY),
+    }
 }
 
 /// The counter of the topology that the client knows, and how long to wait for another. `None` if it knows none of this process.
@@ -126,6 +142,12 @@ fn known_counter(call: &Call<'_>, known: DocRef<'_>) -> Result<Option<i64>> {
 
 async fn wait_for_change(call: &Call<'_>, known: i64, await_ms: u64) -> Topology {
     let (state, mut stopping) = (call.state, call.state.stopping());
+    let phase = *stopping.borrow_and_update();
+    let await_ms = match phase {
+        Phase::Serving => await_ms,
+        Phase::Slow => await_ms.min(STOPPING_AWAIT_MS_MAX),
+        Phase::Quiescing | Phase::Closing => 0,
+    };
     let changed = async {
         loop {
             let members = state.backend.members();
@@ -138,7 +160,7 @@ async fn wait_for_change(call: &Call<'_>, known: i64, await_ms: u64) -> Topology
     tokio::select! {
         () = changed => {}
         () = tokio::time::sleep(Duration::from_millis(await_ms)) => {}
-        () = stop_requested(&mut stopping) => {}
+        _ = stopping.changed() => {}
     }
     state.topology()
 }
@@ -183,7 +205,7 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     if call.state.backend.is_removed() || call.state.open_claim() == Some(Claim::Member) {
         reply.bool("removed", true);
     }
-    if call.state.impairment().is_some() {
+    if call.state.impairment().is_some() || call.state.is_stopping() {
         reply.bool("psdbImpaired", true);
     }
     let compressors = agreed_compressors(call);
