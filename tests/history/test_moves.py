@@ -8,7 +8,7 @@ import pytest
 from pymongo import UpdateOne
 
 from tests.harness import until
-from tests.history.support import application, history, psdb, undo
+from tests.history.support import application, history, last, psdb, undo
 
 NUMBERS = itertools.count()
 
@@ -375,4 +375,129 @@ def test_a_second_run_leaves_the_fields_that_the_first_has_found_at_their_old_va
 def test_a_move_that_was_undone_step_by_step_withholds_nothing(db):
     before, updates = contents(db), [{"$push": {"tags": "new"}}, [{"$set": {"cost": "$price"}}], {"$unset": {"price": 1}}]
     choices = [chosen(db, lambda db, key=key, update=update: db.a.update_one({"_id": key}, update)) for key, update in zip([0, 1, 1], updates)]
+    assert ([undo(db.client, 1, **choice)["outcome"] for choice in reversed(choices)], contents(db)) == (["all"] * 3, before)
+
+
+def update(db, key, change, name="a"):
+    """The id of a statement that updates one document."""
+    db[name].update_one({"_id": key}, change, upsert=True)
+    return last(db[name], key)
+
+
+def test_a_copy_stays_if_its_original_has_grown_before_it_was_overwritten(db, other):
+    copy = update(db, 1, [{"$set": {"saved": "$tags"}}])
+    update(other, 1, {"$push": {"tags": "more"}})
+    update(other, 1, {"$set": {"tags": ["reset"]}})
+    assert (undo(db.client, [copy])["outcome"], db.a.find_one(1)["saved"]) == ("nothing", ["t1"])
+
+
+@pytest.mark.parametrize("value", [3.5, 350], ids=["copied", "computed"])
+def test_a_source_is_missing_again_after_the_undo_of_its_return(db, other, value):
+    copy = update(db, 1, {"$set": {"kept": value}}, "b")
+    update(other, 1, {"$unset": {"price": 1}})
+    assert undo(db.client, [update(db, 1, {"$set": {"price": 3.5}})])["outcome"] == "all"
+    assert (undo(db.client, [copy])["outcome"], db.b.distinct("kept")) == ("nothing", [value])
+
+
+@pytest.mark.parametrize("values", [[3.5], [3.5, 4.5]])
+def test_an_equal_value_in_another_field_does_not_replace_a_missing_source(db, other, values):
+    computed = update(db, 1, {"$set": {"cents": 350}}, "b")
+    update(db, 1, {"$unset": {"price": 1}})
+    for value in values:
+        update(other, 1, {"$set": {"rating": value}})
+    assert (undo(db.client, [computed])["outcome"], db.b.distinct("cents")) == ("nothing", [350])
+
+
+def test_a_copy_stays_if_an_undo_has_removed_its_source(db, other):
+    db.b.insert_one({"_id": 1})
+    there = update(db, 1, {"$set": {"price": 3.5}}, "b")
+    update(db, 1, {"$unset": {"price": 1}})
+    back = update(other, 1, {"$set": {"price": 3.5}})
+    assert [undo(db.client, [statement])["outcome"] for statement in (there, back)] == ["all", "nothing"]
+    assert db.a.find_one(1)["price"] == 3.5
+
+
+@pytest.mark.parametrize("by_undo", [False, True])
+def test_the_undo_of_an_undo_keeps_a_value_whose_copy_is_gone(db, other, by_undo):
+    copy = update(db, 1, {"$set": {"price": 3.5}}, "b")
+    restored = undo(db.client, [update(db, 1, {"$unset": {"price": 1}})])["undo"]
+    assert undo(db.client, [copy])["removed"] if by_undo else other.b.delete_one({"_id": 1}).deleted_count
+    assert (undo(db.client, [restored])["outcome"], db.a.find_one(1)["price"]) == ("nothing", 3.5)
+
+
+def test_many_copies_of_a_text_stay_if_its_original_is_overwritten(db, other):
+    choice = chosen(db, lambda db: db.b.insert_many({"tag": "t1"} for _ in range(5)))
+    update(other, 1, {"$set": {"tags": ["redacted"]}})
+    assert_withheld(db, choice)
+
+
+def test_a_renamed_flag_stays_if_it_cannot_return(db, other):
+    renamed = update(db, 1, {"$rename": {"active": "enabled"}, "$set": {"schema": 2}})
+    update(other, 1, {"$set": {"active": False}})
+    assert undo(db.client, [renamed])["outcome"] != "all" and db.a.find_one(1)["enabled"] is True
+
+
+@pytest.mark.parametrize(
+    ("parent", "loss"),
+    [
+        ("o", {"$set": {"o.price": 9}}),
+        ("o", {"$unset": {"o": 1}}),
+        ("o" * 100, {"$unset": {f"{'o' * 100}.price": 1}}),
+        ("items.0", {"$unset": {"items.0.price": 1}}),
+    ],
+    ids=["overwritten", "parent", "long path", "array"],
+)
+def test_a_staged_value_does_not_hide_the_loss_of_its_original(client, db, other, parent, loss):
+    db.a.update_one({"_id": 1}, {"$set": {"items": [{}]}})
+    db.a.update_one({"_id": 1}, {"$set": {f"{parent}.price": 7.25}})
+    statements = [update(db, 1, {"$set": {f"{parent}.staged": 7.25}})]
+    update(other, 1, loss)
+    statements.append(update(db, 2, {"$set": {"kept": 7.25}}))
+    if db.a.find_one({f"{parent}.staged": 7.25}):
+        statements.append(update(db, 1, {"$unset": {f"{parent}.staged": 1}}))
+    undo(client, statements)
+    assert "7.25" in str(contents(db))
+
+
+def test_a_second_run_changes_nothing_after_a_write_to_another_field(db, other):
+    def replace(db):
+        db.a.delete_one({"_id": 1})
+        other.a.insert_one({"_id": 1, "x": "new", "y": "newer"})
+        db.a.update_one({"_id": 1}, [{"$set": {"y": "$x"}}, {"$unset": "x"}])
+
+    options = {"force": True, "application": application(db.client), **chosen(db, replace)}
+    undo(db.client, 1, **options)
+    update(other, 1, {"$inc": {"price": 1}})
+    before = contents(db)
+    assert (undo(db.client, 1, **options)["outcome"], contents(db)) == ("all", before)
+
+
+def test_a_merge_into_a_restored_collection_can_be_undone(db, other):
+    def drop_twice(db):
+        db.a.drop()
+        db.a.insert_one({"_id": 6})
+        update(other, 6, {"$set": {"note": "later"}})
+        db.a.drop()
+        db.a.insert_one({"_id": 0})
+        db.a.delete_one({"_id": 0})
+
+    reply = undo(db.client, 1, merge=True, application=application(db.client), **chosen(db, drop_twice))
+    assert db.a.distinct("_id") == [0, 1, 2, 3, 6]
+    assert (undo(db.client, [reply["undo"]])["outcome"], contents(db)) == ("all", {})
+
+
+def test_a_deleted_document_comes_back_without_a_flag_that_the_statements_had_added(db, other):
+    before, statements = db.a.find_one(1), [update(db, 1, {"$set": {"flag": None}})]
+    db.a.delete_one({"_id": 1})
+    statements.append(last(db.a, 1))
+    other.a.delete_one({"_id": 2})
+    assert (undo(db.client, statements)["outcome"], db.a.find_one(1)) == ("all", before)
+
+
+def test_the_undo_of_a_later_copy_withholds_nothing(db, other):
+    other.a.insert_one({"_id": 9, "text": "of an earlier document"})
+    other.a.delete_one({"_id": 9})
+    before, steps = contents(db), [lambda db: db.a.update_one({"_id": 0}, {"$push": {"notes": "new"}})]
+    steps += [lambda db: db.a.insert_one(db.a.find_one(0) | {"_id": 9}), lambda db: db.a.delete_one({"_id": 0})]
+    choices = [chosen(db, step) for step in steps]
     assert ([undo(db.client, 1, **choice)["outcome"] for choice in reversed(choices)], contents(db)) == (["all"] * 3, before)

@@ -189,10 +189,12 @@ impl<'s> Planner<'s> {
             let is_older = holder.trace.origin.as_ref().is_some_and(|own| !own.is_own && own.name.is_some());
             let is_in_use = is_restored
                 || !is_older && holder.usage.is_changed && holder.usage.last_chosen > Some(arrival.time);
-            let is_pair =
-                subject.is_aside || !holder.usage.merges.is_empty() || self.rules.merges && is_in_use;
+            // The chosen undo may have brought the holder back, and have merged a third collection into it.
+            let chosen_undo = arrival.stamp.as_ref().filter(|_| is_restored).map(|stamp| stamp.statement);
+            let has_merges = holder.usage.merges.iter().any(|undo| Some(*undo) != chosen_undo);
+            let is_pair = subject.is_aside || has_merges || self.rules.merges && is_in_use;
             if !(is_pair && subject.exists && subject.trace.diverted.is_none()
-                || subject.is_merged_into(holder))
+                || has_merges && subject.is_merged_into(holder))
             {
                 return None;
             }

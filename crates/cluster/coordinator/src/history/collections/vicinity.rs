@@ -50,11 +50,15 @@ impl Arrangement<'_> {
         let first = definers.chain(survey.first).min()?;
         let moved = self.plan.moves.keys().filter_map(|object| self.name_now(*object));
         let names = survey.collections.values().map(|own| &own.name).chain(moved);
-        (!survey.authors.is_empty() && (has_writes || removes_collection)).then(|| Vicinity {
+        (has_writes || removes_collection).then(|| Vicinity {
             undo: self.usages.undo,
             authors: survey.authors.clone(),
-            // What only `$out` or a rename has put in place cannot come from a client's memory.
-            since: if has_writes { Timestamp::from_millis(first.millis() - BEFORE_MS) } else { first },
+            // What only `$out`, a rename or an undo has put in place cannot come from a client's memory.
+            since: if has_writes && !survey.authors.is_empty() {
+                Timestamp::from_millis(first.millis() - BEFORE_MS)
+            } else {
+                first
+            },
             databases: names.map(|name| name.database.clone()).collect(),
             first,
             last: survey.last_time(),

@@ -163,11 +163,11 @@ impl Course {
             });
         }
         let has_run = self.writes.iter().any(|write| write.source.origin == Origin::EarlierRun);
-        let ends_with_run =
-            self.writes.iter().map(|write| write.source.origin).rfind(|origin| *origin != Origin::Client)
-                == Some(Origin::EarlierRun);
-        let is_unchanged = self.writes.last().is_some_and(|last| last.source.origin == Origin::EarlierRun);
-        let of_first_run = is_unchanged.then(|| self.writes.clone());
+        let last_undo =
+            self.writes.iter().enumerate().rfind(|(_, write)| write.source.origin != Origin::Client);
+        let last_run = last_undo.filter(|(_, write)| write.source.origin == Origin::EarlierRun);
+        let of_first_run = last_run.and_then(|(at, _)| self.writes.get(..=at)).map(<[Write]>::to_vec);
+        let ends_with_run = of_first_run.is_some();
         let Remainder { writes, was_undone, undone_units, .. } =
             remainder(std::mem::take(&mut self.writes), rulings).ok_or("tooLarge")?;
         found.undone.extend(undone_units.into_iter().map(|unit| (unit, has_run)));

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::rc::Rc;
 
 use document::edit::EditKind;
 
@@ -16,8 +17,6 @@ use crate::history::report::{Conflict, REWRITTEN, TRANSACTION, WITHHELD};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
 const ROUNDS_MAX: usize = 16;
-/// Among so many earlier acts, the judge looks for an earlier write of a field.
-const LOOKED_BACK_MAX: usize = 256;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fate {
@@ -36,6 +35,8 @@ struct Part<'w> {
     fate: Fate,
     /// Whether it stays with the other acts of a write that has moved a value.
     is_tied: bool,
+    /// Whether it has overwritten only what earlier acts had written to its field.
+    lacks_original: bool,
 }
 
 impl Part<'_> {
@@ -73,12 +74,15 @@ impl<'w> Judgement<'w> {
                 Role::Overruled if !matches!(act, Act::Delete(_) | Act::Unknown) => Fate::Taken,
                 _ => Fate::Left,
             };
-            Part { write, act, fate, is_tied: false }
+            Part { write, act, fate, is_tied: false, lacks_original: false }
         };
         let parts =
             writes.iter().flat_map(|write| write.acts.iter().map(move |act| part(write, act))).collect();
         let mut judgement = Judgement { rulings, refusal, parts };
         judgement.pass_over_removed();
+        if writes.iter().any(|write| !write.is_chosen()) {
+            judgement.find_originals();
+        }
         for round in 0.. {
             judgement.block();
             if rulings.withholds && judgement.removes_document() || round == ROUNDS_MAX {
@@ -112,6 +116,21 @@ impl<'w> Judgement<'w> {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// A new field has no original. An append leaves the original in place, for the next write to overwrite.
+    fn find_originals(&mut self) {
+        let mut fields = BTreeMap::<_, (bool, BTreeSet<Scalar>)>::new();
+        for part in self.parts.iter_mut().rev().filter(|part| part.act.edit().is_some()) {
+            let (own, path) = (Balance::of([part.act]), part.act.path());
+            part.lacks_original = fields.get(&path).is_some_and(|(is_new, written)| {
+                *is_new
+                    || !Balance::is_removal(part.act) && own.lost().all(|scalar| written.contains(&scalar))
+            });
+            let (is_new, written) = fields.entry(path).or_default();
+            *is_new |= matches!(part.act.kind(), Some(EditKind::Added(_)));
+            written.extend(own.gained());
         }
     }
 
@@ -188,18 +207,11 @@ impl<'w> Judgement<'w> {
     /// Holds the acts that may have made the last copy of a value. Returns whether it has found any.
     fn keep_last_copies(&mut self, has_forgotten_loss: bool) -> bool {
         // A later statement may have removed or overwritten the original, because it has relied on the copy.
-        let may_rely = |(at, part): &(usize, &Part<'_>)| {
-            // Only the first write of a field overwrites an original, and a new field has none.
-            let is_earlier_write = |earlier: &Part<'_>| {
-                earlier.act.path() == part.act.path()
-                    && earlier.act.edit().is_some()
-                    && (matches!(earlier.act.kind(), Some(EditKind::Added(_)))
-                        || !Balance::is_removal(part.act))
-            };
+        let may_rely = |(_, part): &(usize, &Part<'_>)| {
             !part.write.is_chosen()
                 && (!self.rulings.removes_anyway || part.write.source.role == Role::Unseen)
                 && part.act.edit().is_some()
-                && !self.parts.iter().skip(*at + 1).take(LOOKED_BACK_MAX).any(is_earlier_write)
+                && !part.lacks_original
         };
         let mut lost_at = BTreeMap::<_, BTreeSet<_>>::new();
         // The fields that have lost a value for good, and whether one of them was unset.
@@ -238,8 +250,16 @@ impl<'w> Judgement<'w> {
             return false;
         }
         let destroyed = Balance::of(self.taken().filter(|(write, _)| write.is_chosen()).map(|(_, act)| act));
+        let is_deleted = matches!(self.taken_whole().next(), Some(Act::Delete(_)));
         let (gone, mut is_found) = (self.overruled_removals(), false);
-        for part in self.parts.iter_mut().filter(|part| part.fate == Fate::Taken && part.write.is_chosen()) {
+        let writes = self.parts.chunk_by_mut(|one, next| std::ptr::eq(one.write, next.write));
+        let parts = writes.flat_map(|own| {
+            let is_taken = |part: &Part<'_>| part.fate == Fate::Taken && part.write.is_chosen();
+            let of_write =
+                Rc::new(Balance::of(own.iter().filter(|part| is_taken(part)).map(|part| part.act)));
+            own.iter_mut().filter(move |part| is_taken(part)).map(move |part| (part, Rc::clone(&of_write)))
+        });
+        for (part, of_write) in parts {
             let (own, reads) = (Balance::of([part.act]), part.write.source.reads);
             let lacks_source = has_forgotten_loss || sources.iter().any(|path| *path != part.act.path());
             let may_be_computed = reads >= Reads::Document && lacks_source
@@ -253,8 +273,8 @@ impl<'w> Judgement<'w> {
                 || is_filled && keeps_added;
             // A common value that another write has overwritten is a coincidence, and no original that comes back.
             let has_no_original = |scalar: &Scalar| match scalar.is_common {
-                true => Balance::of(&part.write.acts).has_gained(*scalar),
-                false => destroyed.has_gained(*scalar),
+                true if !is_deleted => of_write.has_gained(*scalar),
+                _ => destroyed.has_gained(*scalar),
             };
             let is_last = own.gained().filter(has_no_original).any(|scalar| {
                 let is_from_here = lost_at

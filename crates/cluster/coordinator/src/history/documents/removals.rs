@@ -1,7 +1,7 @@
 //! Finds the data that the chosen statements may have read, and that others have destroyed (`docs/decisions/144-an-undo-destroys-nothing.md`).
 //!
 //! The history does not say what a statement has read. So any such loss may be the other half of a move, and what the statements have
-//! written may be the last copy. A loss does not count if its values are back, or were written by the statements or after them.
+//! written may be the last copy. A loss does not count if its values are back in their fields, or were written by the statements or after them.
 //!
 //! Always holds: it changes nothing, and its memory is bounded. What it has no room for counts as missing.
 
@@ -15,22 +15,16 @@ use query::change_log::{Change, HistoryRead, Selection};
 use super::entry::Act;
 use super::stranded::{COPIES_MAX, Stranded};
 use super::values::{Balance, Scalar};
+use super::written::{Place, REMEMBERED_BYTES, REMEMBERED_MAX, Written};
 use crate::changes::{PastEvent, Watched};
 use crate::history::History;
 use crate::history::survey::{Chooser, undo_of};
-
-/// Most entries in each set of a search.
-const REMEMBERED_MAX: usize = 200_000;
-/// About the memory of each.
-const REMEMBERED_BYTES: usize = 160;
-/// Paths that agree in so many bytes count as one.
-const PATH_BYTES_MAX: usize = 64;
 
 /// Where and when a loss is near the chosen statements.
 pub(in crate::history) struct Vicinity {
     /// The id of the undo.
     pub(in crate::history) undo: StatementId,
-    /// The users and applications of the statements. Their removals count from `since` on.
+    /// The users and applications of the statements. Their removals count from `since` on. Undos have none.
     pub(in crate::history) authors: BTreeSet<(String, String)>,
     pub(in crate::history) since: Timestamp,
     /// The times of the first and the last statement, and the databases of all.
@@ -78,7 +72,10 @@ impl Vicinity {
         let is_later = logged.position.time >= self.first;
         let deletes_beside = logged.event.change == Change::Delete && self.has_database(collection);
         match () {
-            () if is_undo(past) || self.leaving.contains(&collection.id) => None,
+            () if self.leaving.contains(&collection.id) => None,
+            // An undo computes nothing, and others may have relied on the values that it has brought back.
+            () if self.authors.is_empty() => is_later.then_some(Weight::IfCopied),
+            () if is_undo(past) => (is_later && self.may_copy).then_some(Weight::IfCopied),
             () if is_own && is_removal => Some(Weight::Own),
             () if !self.may_copy => (is_later && deletes_beside).then_some(Weight::IfText),
             () if !is_later => (is_own || deletes_beside).then_some(Weight::IfText),
@@ -105,44 +102,14 @@ impl Missing {
     }
 }
 
-/// A collection, and the hash of an `_id`.
-type Place = (CollectionId, u64);
-
 #[derive(Clone)]
 struct Loss {
     collection: Arc<Watched>,
     statement: Option<StatementId>,
+    path: Arc<str>,
     weight: Weight,
     is_removal: bool,
     is_back: bool,
-}
-
-/// Values that were written, each with the beginning of its path. `None` stands for an inserted document.
-#[derive(Default)]
-struct Written(BTreeSet<(Place, Option<Scalar>, String)>);
-
-impl Written {
-    fn add(&mut self, place: Place, acts: &[Act], change: &Balance) {
-        for (act, path) in acts.iter().filter_map(|act| Some((act, act.path()?))) {
-            let path = path.split_at(path.floor_char_boundary(PATH_BYTES_MAX)).0;
-            match act {
-                _ if self.0.len() >= REMEMBERED_MAX => {}
-                Act::Insert(_) => _ = self.0.insert((place, None, String::new())),
-                _ => {
-                    let own = Balance::of([act]);
-                    let gained = own.gained().filter(|scalar| change.has_gained(*scalar));
-                    self.0.extend(gained.map(|scalar| (place, Some(scalar), path.to_owned())));
-                }
-            }
-        }
-    }
-
-    /// The same value at another path of the document may be the original of the written one.
-    fn has(&self, place: Place, value: Option<Scalar>, path: &str) -> bool {
-        let own = self.0.range((place, value, String::new())..);
-        own.take_while(|(at, known, _)| (*at, *known) == (place, value))
-            .any(|(.., known)| known.starts_with(path) || path.starts_with(known))
-    }
 }
 
 #[derive(Default)]
@@ -155,6 +122,7 @@ struct Search {
     copies: BTreeMap<Scalar, usize>,
     lost: BTreeMap<Place, BTreeMap<Scalar, Loss>>,
     lost_count: usize,
+    lost_path_bytes: usize,
     /// The heaviest loss whose values are not known.
     unknown: Option<Loss>,
 }
@@ -221,8 +189,13 @@ impl History {
             && let Some(events) = reader.next(cx).await?
         {
             events.iter().for_each(|past| search.add(chooser, vicinity, past));
-            let Search { written, newer, copies, lost_count, .. } = &search;
-            memory.set(REMEMBERED_BYTES * (written.0.len() + newer.0.len() + copies.len() + lost_count))?;
+            let Search { written, newer, copies, lost_count, lost_path_bytes, .. } = &search;
+            memory.set(
+                written.bytes
+                    + newer.bytes
+                    + lost_path_bytes
+                    + REMEMBERED_BYTES * (copies.len() + lost_count),
+            )?;
         }
         let known = search
             .lost
@@ -271,90 +244,144 @@ impl Search {
         }
         let (acts, is_insert) = (Act::all_of(event), matches!(event.change, Change::Insert(_)));
         let change = Balance::of(&acts);
-        if !is_undo(past) && chooser.has(past) {
-            self.written.add(place, &acts, &change);
-            self.newer.0.clear();
+        let parts = acts.iter().map(|act| (act, act.path().unwrap_or_default(), Balance::of([act])));
+        let parts = Vec::from_iter(parts);
+        let gains = || {
+            let all = parts.iter().flat_map(|(_, path, own)| {
+                own.gained().map(move |scalar| (*path, scalar, own.count(scalar)))
+            });
+            all.filter(|(_, scalar, _)| change.has_gained(*scalar))
+        };
+        if chooser.has(past) {
+            self.newer = Written::default();
+            for (_, path, own) in &parts {
+                own.lost().for_each(|scalar| _ = self.written.take((place, scalar), path, own.count(scalar)));
+            }
+            match is_insert {
+                true => self.written.add_document(place),
+                false => {
+                    gains().for_each(|(path, scalar, count)| self.written.add((place, scalar), path, count))
+                }
+            }
             let has_room = self.copies.len() < REMEMBERED_MAX;
             for scalar in change.gained().filter(|scalar| has_room && !scalar.is_common) {
                 *self.copies.entry(scalar).or_default() += 1;
             }
             return;
         }
-        let is_new =
-            |value, path: &str| self.written.has(place, value, path) || self.newer.has(place, value, path);
-        let mut found = Vec::new();
-        for act in acts.iter().filter(|_| !is_insert && !is_new(None, "")) {
-            let is_removal = Balance::is_removal(act);
-            let Some(weight) = vicinity.weight(past, is_removal) else { continue };
-            let loss =
-                Loss { collection: Arc::clone(collection), statement, weight, is_removal, is_back: false };
-            // The lighter losses leave room for the heavier ones, whose values matter more.
-            let room = match weight {
-                Weight::IfText => REMEMBERED_MAX / 4,
-                Weight::IfCopied | Weight::Source => REMEMBERED_MAX / 2,
-                Weight::Own => REMEMBERED_MAX,
-            };
-            let is_full = self.lost_count >= room;
-            if act.lacks_past() {
-                found.push((None, loss));
-                continue;
-            }
-            for scalar in Balance::of([act]).lost().filter(|scalar| is_removal || !scalar.is_common) {
-                let may_count = weight > Weight::IfCopied
-                    || logged.position.time < vicinity.last && (weight > Weight::IfText || !scalar.is_number)
-                    || self.is_copied(vicinity, (place, scalar), &loss);
-                if may_count
-                    && change.has_lost(scalar)
-                    && !is_new(Some(scalar), act.path().unwrap_or_default())
-                {
-                    found.push(((!is_full).then_some(scalar), loss.clone()));
-                }
-            }
-        }
-        for (scalar, loss) in found {
-            match scalar {
-                Some(scalar) => {
-                    let known = self.lost.entry(place).or_default().insert(scalar, loss);
-                    self.lost_count += usize::from(known.is_none());
-                }
-                None => {
-                    self.unknown = self.unknown.take().into_iter().chain([loss]).max_by_key(|own| own.weight)
-                }
-            }
-        }
+        let is_new = self.written.has_document(place) || self.newer.has_document(place);
         let is_foreign_overwrite =
             !is_undo(past) && !vicinity.has_author(stamp) && !acts.iter().any(Balance::is_removal);
-        for (scalar, earlier) in self.lost.get_mut(&place).into_iter().flatten() {
-            // A value that was back weighs only as much as its second loss.
-            if earlier.is_back && is_foreign_overwrite && change.has_lost(*scalar) {
-                (earlier.weight, earlier.is_removal) = (earlier.weight.min(Weight::IfCopied), false);
+        for (act, path, own) in &parts {
+            let is_removal = Balance::is_removal(act);
+            let loss = vicinity.weight(past, is_removal).filter(|_| !is_new).map(|weight| Loss {
+                collection: Arc::clone(collection),
+                statement,
+                path: (*path).into(),
+                weight,
+                is_removal,
+                is_back: false,
+            });
+            if let Some(loss) = loss.as_ref().filter(|_| act.lacks_past()) {
+                self.add_unknown(loss);
             }
-            // An undo that removes a newer copy leaves the original.
-            let loses_original = |act: &Act| {
-                Balance::of([act]).has_lost(*scalar)
-                    && !self.newer.has(place, Some(*scalar), act.path().unwrap_or_default())
-            };
-            let is_lost = change.has_lost(*scalar)
-                && (!is_undo(past) || acts.iter().any(|act| act.is_whole() || loses_original(act)));
-            earlier.is_back = change.has_gained(*scalar) || earlier.is_back && !is_lost;
-        }
-        if is_undo(past) {
-            return;
+            for scalar in own.lost() {
+                let older = self.newer.take((place, scalar), path, own.count(scalar));
+                if self.written.take((place, scalar), path, older) == 0 || !change.has_lost(scalar) {
+                    continue;
+                }
+                self.lose_again((place, scalar), path, is_foreign_overwrite);
+                let Some(loss) = loss.as_ref().filter(|_| is_removal || !scalar.is_common) else { continue };
+                if loss.weight > Weight::IfCopied
+                    || logged.position.time < vicinity.last
+                        && (loss.weight > Weight::IfText || !scalar.is_number)
+                    || self.is_copied(vicinity, (place, scalar), loss)
+                {
+                    self.add_loss((place, scalar), loss);
+                }
+            }
         }
         // An update that moves its document to another shard deletes and inserts it.
-        let is_old = is_insert && self.lost.contains_key(&place);
-        if event.change == Change::Delete {
-            self.written.0.remove(&(place, None, String::new()));
-        } else if logged.position.time > vicinity.last && !is_old && vicinity.weight(past, true).is_some() {
-            self.newer.add(place, &acts, &change);
+        let is_old = is_insert
+            && self
+                .lost
+                .get(&place)
+                .is_some_and(|all| change.gained().any(|scalar| all.contains_key(&scalar)));
+        let is_newer = !is_undo(past)
+            && logged.position.time > vicinity.last
+            && !is_old
+            && vicinity.weight(past, true).is_some();
+        for (path, scalar, count) in gains() {
+            // In another field, an equal value is a coincidence.
+            let lost = self.lost.get_mut(&place).and_then(|all| all.get_mut(&scalar));
+            let returned = lost.filter(|loss| {
+                !loss.is_back && (loss.path.starts_with(path) || path.starts_with(&*loss.path))
+            });
+            let count = count
+                - returned.map_or(0, |loss| {
+                    loss.is_back = true;
+                    1
+                });
+            if is_undo(past) {
+                let left = self.written.put_back((place, scalar), path, count);
+                self.newer.put_back((place, scalar), path, left);
+            } else if is_newer && !is_insert && count > 0 {
+                self.newer.add((place, scalar), path, count);
+            }
+        }
+        if is_newer && is_insert {
+            self.newer.add_document(place);
+        } else if event.change == Change::Delete && !is_undo(past) {
+            self.written.remove_document(place);
+        }
+    }
+
+    /// A value that was back is missing again. After another author's overwrite, it has a successor.
+    fn lose_again(&mut self, (place, scalar): (Place, Scalar), path: &str, is_foreign_overwrite: bool) {
+        let known = self.lost.get_mut(&place).and_then(|all| all.get_mut(&scalar));
+        let Some(earlier) = known.filter(|loss| loss.is_back) else { return };
+        earlier.is_back = false;
+        if *earlier.path != *path {
+            self.lost_path_bytes += path.len();
+            earlier.path = path.into();
+        }
+        if is_foreign_overwrite {
+            (earlier.weight, earlier.is_removal) = (earlier.weight.min(Weight::IfCopied), false);
+        }
+    }
+
+    fn add_loss(&mut self, (place, scalar): (Place, Scalar), loss: &Loss) {
+        // The lighter losses leave room for the heavier ones, whose values matter more.
+        let room = match loss.weight {
+            Weight::IfText => REMEMBERED_MAX / 4,
+            Weight::IfCopied | Weight::Source => REMEMBERED_MAX / 2,
+            Weight::Own => REMEMBERED_MAX,
+        };
+        if let Some(known) = self.lost.get_mut(&place).and_then(|all| all.get_mut(&scalar)) {
+            if known.weight <= loss.weight {
+                *known = Loss { path: Arc::clone(&known.path), ..loss.clone() };
+            }
+        } else if self.lost_count >= room {
+            self.add_unknown(loss);
+        } else {
+            self.lost.entry(place).or_default().insert(scalar, loss.clone());
+            self.lost_count += 1;
+            self.lost_path_bytes += loss.path.len();
+        }
+    }
+
+    fn add_unknown(&mut self, loss: &Loss) {
+        if self.unknown.as_ref().is_none_or(|known| known.weight <= loss.weight) {
+            self.unknown = Some(loss.clone());
         }
     }
 
     /// Whether the statements have written a lost value elsewhere. A constant such as a status agrees by chance.
     fn is_copied(&self, vicinity: &Vicinity, (place, scalar): (Place, Scalar), loss: &Loss) -> bool {
         let Some(count) = self.copies.get(&scalar) else { return false };
-        let is_elsewhere = loss.is_removal && !vicinity.written.contains(&place.0);
-        !self.written.has(place, Some(scalar), "")
+        let is_elsewhere = !vicinity.written.contains(&place.0);
+        // `judge` looks after the copies in the same document.
+        *count > usize::from(self.written.has((place, scalar)))
             && match scalar.is_number {
                 true => *count <= COPIES_MAX && loss.weight > Weight::IfText,
                 false => *count <= COPIES_MAX || is_elsewhere,

@@ -98,6 +98,11 @@ impl Balance {
         self.counts.iter().filter(|(_, count)| **count < 0).map(|(scalar, _)| *scalar)
     }
 
+    /// How often the value was gained, or lost.
+    pub(super) fn count(&self, scalar: Scalar) -> u64 {
+        self.counts.get(&scalar).map_or(0, |count| count.unsigned_abs())
+    }
+
     pub(super) fn has_gained(&self, scalar: Scalar) -> bool {
         self.counts.get(&scalar).is_some_and(|count| *count > 0)
     }
