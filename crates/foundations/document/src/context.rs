@@ -19,7 +19,7 @@ use self::cache::CompiledCache;
 pub(crate) use self::folding::Folding;
 use crate::DocBuf;
 use crate::collation::Collation;
-use crate::memory::{decoded_bytes, memory_bytes};
+use crate::memory::{decoded_bytes, memory_bytes, with_room};
 use crate::metadata::{CurrentMetadata, Metadata};
 use crate::random::Random;
 use crate::script::Scripts;
@@ -172,6 +172,18 @@ impl EvalContext {
     /// The same for a document.
     pub(crate) fn decode_document(&self, document: DocRef<'_>) -> Result<Document> {
         self.memory.grow(decoded_bytes(&Value::Document(document))).map(|()| document.to_document())
+    }
+
+    /// An owned copy of a value, which the caller counts. Fails with `ExceededMemoryLimit` (146) before it decodes too much.
+    #[inline]
+    pub(crate) fn copy(&self, value: &Value<'_>) -> Result<Bson> {
+        with_room(&self.memory, value, || value.to_bson())
+    }
+
+    /// Fails like that if there is no memory to decode the document.
+    #[inline]
+    pub fn check_room(&self, document: DocRef<'_>) -> Result<()> {
+        with_room(&self.memory, &Value::Document(document), || ())
     }
 
     /// Runs work whose result keeps none of the memory that the work has counted.
@@ -426,9 +438,15 @@ impl Variables {
     /// A copy of a value in the command, with its steps and its memory counted.
     pub fn copy(&self, value: &Value<'_>) -> Result<Bson> {
         self.step(steps_to_read(value) as u64)?;
-        let copy = value.to_bson();
+        let copy = self.with_room(value, || value.to_bson())?;
         self.hold(memory_bytes(&copy))?;
         Ok(copy)
+    }
+
+    /// Decodes a value of the command, if the budget has room for it.
+    #[inline]
+    pub(crate) fn with_room<T>(&self, value: &Value<'_>, decode: impl FnOnce() -> T) -> Result<T> {
+        with_room(&self.memory, value, decode)
     }
 
     /// Counts the memory of a parsed part of the command. Fails with `ExceededMemoryLimit` (146).

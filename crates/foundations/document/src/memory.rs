@@ -1,11 +1,31 @@
 //! The memory that decoded values take, as evaluations and stages count it against their limits.
 
+use base::{Reservation, Result};
 use bson::Bson;
 
-use crate::value::{DocRef, Value};
+use crate::value::{ArrayRef, DocRef, Value};
 
 /// Approximate memory that a field of a document takes, in addition to its value and twice its name.
 pub(crate) const FIELD_BYTES: usize = 40;
+
+/// An encoded value up to this size takes a few MiB at most once it is decoded, and is counted only afterwards.
+const LARGE_BYTES: usize = 64 * 1024;
+
+/// Whether decoding the value can take much memory.
+#[inline]
+pub(crate) fn is_large(value: &Value<'_>) -> bool {
+    matches!(value, Value::Document(DocRef::Raw(raw)) | Value::Array(ArrayRef::Raw(raw)) if raw.bytes().len() > LARGE_BYTES)
+}
+
+/// Runs `decode` while the budget of `memory` has room for the value's tree. The caller counts what it keeps.
+#[inline]
+pub(crate) fn with_room<T>(memory: &Reservation, value: &Value<'_>, decode: impl FnOnce() -> T) -> Result<T> {
+    if !is_large(value) {
+        return Ok(decode());
+    }
+    let room = memory.clone();
+    room.grow(decoded_bytes(value)).map(|()| decode())
+}
 
 /// Approximate memory that a value takes, in bytes.
 pub fn memory_bytes(value: &Bson) -> usize {

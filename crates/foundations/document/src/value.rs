@@ -12,7 +12,7 @@ mod writer;
 
 use bson::{Bson, Document};
 use bytes::Bytes;
-pub(crate) use canonical::is_canonical;
+pub use canonical::is_canonical;
 pub use writer::{DocWriter, ElementNames};
 
 /// A BSON document whose bytes are known to be valid: validated on receipt, or read from disk with a correct checksum.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::limits::{DOCUMENT_BYTES_MAX, ENTRY_BYTES_MAX};
+use base::limits::{DOCUMENT_BYTES_MAX, ENTRY_BYTES_MAX, NESTING_MAX};
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::{CollectionRecord, IndexSpec};
@@ -18,7 +18,8 @@ use document::batch::Batch;
 use document::path::Path;
 use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
 use document::pipeline::{Merge, Row, WhenMatched, WhenNotMatched};
-use document::{Collation, DocBuf, DocRef, EvalContext};
+use document::value::is_canonical;
+use document::{Collation, DocBuf, DocRef, EvalContext, Value};
 
 use super::Reads;
 use super::context::{RouterContext, Rows};
@@ -153,12 +154,11 @@ fn add_write(
     row: Row,
     writes: &mut Statements,
 ) -> Result<()> {
-    let mut row = row.into_tree();
-    fill_in_time(reads, &mut row);
-    if !row.contains_key("_id") && on.paths.iter().any(|path| path.first() == "_id") {
-        row = with_id_first(reads, row);
+    let mut row = as_written(reads, context, row)?;
+    if row.as_doc().get("_id").is_none() && on.paths.iter().any(|path| path.first() == "_id") {
+        row = Row::Tree(with_id_first(reads, row.into_tree()));
     }
-    let filter = on.filter(&row)?;
+    let filter = on.filter(row.as_doc())?;
     let inserts = stage.merge.not_matched == WhenNotMatched::Insert;
     let update = |spec: UpdateSpec, upsert: bool, constants: Option<DocBuf>| -> Result<WriteStatement> {
         let target = ReadSpec { limit: Some(1), ..ReadSpec::matching(DocBuf::encode(&filter)?) };
@@ -174,17 +174,17 @@ fn add_write(
         };
         Ok(WriteStatement::Update(Box::new(statement)))
     };
-    let by_operator = |operator: &str, row: Document| -> Result<UpdateSpec> {
-        Ok(UpdateSpec::Document(DocBuf::encode(&doc! { operator: row })?))
+    let by_operator = |operator: &str, row: Row| {
+        DocBuf::of_field(operator, Value::Document(row.as_doc())).map(UpdateSpec::Document)
     };
     let (statement, otherwise) = match &stage.merge.matched {
-        WhenMatched::Replace => (update(UpdateSpec::Document(DocBuf::encode(&row)?), inserts, None)?, None),
+        WhenMatched::Replace => (update(UpdateSpec::Document(encoded(row)?), inserts, None)?, None),
         WhenMatched::Merge => (update(by_operator("$set", row)?, inserts, None)?, None),
         WhenMatched::KeepExisting => (update(by_operator("$setOnInsert", row)?, inserts, None)?, None),
         WhenMatched::Fail => (insert(reads, row)?, None),
         WhenMatched::Pipeline { stages, variables } => {
             let mut values = stage.scope.variables();
-            variables.define(DocRef::Tree(&row), &mut values, context)?;
+            variables.define(row.as_doc(), &mut values, context)?;
             let defined = values.into_values().into_iter();
             // A missing value has no variable, so that using it fails.
             let constants: Document = defined.filter(|(_, value)| *value != Bson::Undefined).collect();
@@ -239,11 +239,11 @@ async fn write_rows(
     Ok(())
 }
 
-/// The statement that inserts a row.
-pub(super) fn insert(reads: &Reads, row: Document) -> Result<WriteStatement> {
-    let row =
-        if row.keys().next().is_some_and(|first| first == "_id") { row } else { with_id_first(reads, row) };
-    let document = DocBuf::encode(&row)?;
+/// The statement that inserts a row of [`as_written`].
+pub(super) fn insert(reads: &Reads, row: Row) -> Result<WriteStatement> {
+    let is_stored_form = begins_with_id(row.as_doc());
+    let document =
+        encoded(if is_stored_form { row } else { Row::Tree(with_id_first(reads, row.into_tree())) })?;
     let bytes = document.bytes().len();
     if bytes > DOCUMENT_BYTES_MAX {
         let message =
@@ -262,41 +262,66 @@ fn with_id_first(reads: &Reads, mut row: Document) -> Document {
     document
 }
 
-/// Replaces empty timestamps by the current time, as in documents that clients insert.
-pub(super) fn fill_in_time(reads: &Reads, row: &mut Document) {
-    for (_, value) in row.iter_mut().filter(|(name, _)| *name != "_id") {
-        if *value == Bson::Timestamp(bson::Timestamp { time: 0, increment: 0 }) {
-            let now = reads.cluster.clock.now();
-            *value = document::Value::Timestamp(now).to_bson();
+fn begins_with_id(row: DocRef<'_>) -> bool {
+    row.iter().next().is_some_and(|(first, _)| first == "_id")
+}
+
+/// The size is checked where the document is written.
+fn encoded(row: Row) -> Result<DocBuf> {
+    match row {
+        Row::Raw(bytes) => Ok(bytes),
+        row => DocBuf::encode(&row.into_tree()),
+    }
+}
+
+/// The row with the current time for its empty timestamps, as in documents that clients insert. It stays bytes if nothing needs
+/// to change, and is a tree otherwise.
+pub(super) fn as_written(reads: &Reads, context: &EvalContext, row: Row) -> Result<Row> {
+    let is_empty = |name: &str, value: Value<'_>| {
+        name != "_id" && matches!(value, Value::Timestamp(time) if time.to_u64() == 0)
+    };
+    let row = row.with_metadata(None);
+    if let DocRef::Raw(_) = row.as_doc()
+        && begins_with_id(row.as_doc())
+        && !row.as_doc().iter().any(|(name, value)| is_empty(name, value))
+        && is_canonical(&Value::Document(row.as_doc()), NESTING_MAX)
+    {
+        return Ok(row);
+    }
+    let mut row = row.decode(context)?;
+    for (name, value) in row.iter_mut() {
+        if is_empty(name, Value::from(&*value)) {
+            *value = Value::Timestamp(reads.cluster.clock.now()).to_bson();
         }
     }
+    Ok(Row::Tree(row))
 }
 
 impl OnFields {
     /// The condition for the document of a row. Fails with 51185 for an array, and with 51132 for a missing field that is
     /// not unique then.
-    fn filter(&self, row: &Document) -> Result<Document> {
+    fn filter(&self, row: DocRef<'_>) -> Result<Document> {
         let mut filter = Document::new();
         for path in &self.paths {
-            let value = value_at(row, path).unwrap_or(&Bson::Null);
-            if self.is_sparse && matches!(value, Bson::Null | Bson::Undefined) {
+            let value = value_at(row, path).unwrap_or(Value::Null);
+            if self.is_sparse && matches!(value, Value::Null | Value::Undefined) {
                 let message = format!(
                     "$merge write error: 'on' field '{path}' cannot be missing, null or undefined if supporting index is sparse"
                 );
                 return Err(Error::new(Code(51_132), message));
             }
-            if matches!(value, Bson::Array(_)) {
+            if matches!(value, Value::Array(_)) {
                 let message = format!("$merge write error: 'on' field '{path}' cannot be an array");
                 return Err(Error::new(Code(51_185), message));
             }
-            filter.insert(path.to_string(), doc! { "$eq": value.clone() });
+            filter.insert(path.to_string(), doc! { "$eq": value.to_bson() });
         }
         Ok(filter)
     }
 }
 
 /// The value at a path that leads through documents only.
-fn value_at<'a>(row: &'a Document, path: &Path) -> Option<&'a Bson> {
+fn value_at<'a>(row: DocRef<'a>, path: &Path) -> Option<Value<'a>> {
     let (last, parents) = path.parts().split_last()?;
     let mut document = row;
     for parent in parents {

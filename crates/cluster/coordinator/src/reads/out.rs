@@ -14,11 +14,11 @@ use cluster::command::{
 use cluster::resolve::live_indexes;
 use document::batch::Batch;
 use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
-use document::pipeline::{Out, OutputTimeSeries, Row};
+use document::pipeline::{Out, OutputTimeSeries};
 
 use super::Reads;
 use super::context::{RouterContext, Rows};
-use super::merge::{fill_in_time, insert, writing_context};
+use super::merge::{as_written, insert, writing_context};
 
 /// The most rows that are written together.
 const ROWS_MAX: usize = 1_000;
@@ -145,7 +145,7 @@ async fn write_temporary(
     let (mut statements, mut bytes) = (Vec::new(), 0);
     while let Some(row) = input.next(reading).await? {
         bytes += row.memory_bytes();
-        statements.push(insert_row(reads, row)?);
+        statements.push(insert(reads, as_written(reads, &reading.eval, row)?)?);
         if statements.len() >= ROWS_MAX || bytes >= BYTES_MAX {
             insert_all(reads, cx, temporary, std::mem::take(&mut statements)).await?;
             bytes = 0;
@@ -155,12 +155,6 @@ async fn write_temporary(
         true => Ok(()),
         false => insert_all(reads, cx, temporary, statements).await,
     }
-}
-
-fn insert_row(reads: &Reads, row: Row) -> Result<WriteStatement> {
-    let mut document = row.into_tree();
-    fill_in_time(reads, &mut document);
-    insert(reads, document)
 }
 
 async fn insert_all(

@@ -43,14 +43,15 @@ impl Unwinder {
         let joined = match found {
             Some(Row::Raw(document)) => lookup.joined_with_one(row, &document),
             Some(other) => {
-                let mut row = row.as_doc().to_document();
-                lookup.attach_one(&mut row, other.into_tree());
+                let mut row = row.clone().decode(&cx.eval)?;
+                lookup.attach_one(&mut row, other.decode(&cx.eval)?);
                 Row::Tree(row)
             }
             None => {
                 let unmatched =
                     self.current.take().filter(|_| self.index == 0 && self.unwind.preserves_empty);
-                let Some(mut row) = unmatched.map(|(row, _)| row.into_tree()) else { return Ok(None) };
+                let Some((row, _)) = unmatched else { return Ok(None) };
+                let mut row = row.decode(&cx.eval)?;
                 lookup.detach(&mut row);
                 return Ok(Some(
                     self.with_index(Row::Tree(row), Bson::Null).with_metadata(metadata.as_ref()),
@@ -58,6 +59,9 @@ impl Unwinder {
             }
         };
         cx.eval.read_document(joined.as_doc())?;
+        if self.unwind.index_field.is_some() {
+            cx.eval.check_room(joined.as_doc())?;
+        }
         self.index += 1;
         Ok(Some(self.with_index(joined, Bson::Int64(self.index - 1)).with_metadata(metadata.as_ref())))
     }

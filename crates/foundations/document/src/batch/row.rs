@@ -6,6 +6,7 @@ use base::{Code, Error, Result, limits};
 use bson::{Bson, Document};
 use bytes::Bytes;
 
+use crate::context::EvalContext;
 use crate::memory::memory_bytes;
 use crate::metadata::Metadata;
 use crate::value::{DocBuf, DocRef, DocWriter, RawDoc, Value};
@@ -159,7 +160,13 @@ impl Row {
         writer.finish().map(Row::Raw)
     }
 
-    /// The document as an owned tree.
+    /// The document as an owned tree. Fails with `ExceededMemoryLimit` (146) before it decodes too much.
+    #[inline]
+    pub fn decode(self, cx: &EvalContext) -> Result<Document> {
+        cx.check_room(self.as_doc()).map(|()| self.into_tree())
+    }
+
+    /// The same for a row that is small, or a tree already.
     pub fn into_tree(self) -> Document {
         match self {
             Row::Raw(bytes) => bytes.to_document(),

@@ -32,7 +32,7 @@ impl<'a> Operand<'a> {
     pub(crate) fn keep(self, cx: &EvalContext) -> Result<Bson> {
         let Operand::Borrowed(value) = &self else { return Ok(self.into_bson()) };
         cx.read(value)?;
-        let copy = value.to_bson();
+        let copy = cx.copy(value)?;
         cx.hold(memory_bytes(&copy))?;
         Ok(copy)
     }

@@ -7,7 +7,7 @@ use bson::{Bson, Document};
 
 use super::{FieldAction, Fields, Mode};
 use crate::context::EvalContext;
-use crate::memory::memory_bytes;
+use crate::memory::{decoded_bytes, is_large, memory_bytes};
 use crate::value::{ArrayRef, DocRef, Value};
 
 /// Memory limit of the values computed for array elements, in bytes. In memory, a value takes several times its encoded
@@ -17,7 +17,12 @@ const COMPUTED_BYTES_MAX: usize = 8 * DOCUMENT_BYTES_MAX;
 /// The projected document.
 pub(super) fn transform(fields: &Fields, mode: Mode, doc: DocRef<'_>, cx: &EvalContext) -> Result<Document> {
     cx.read_document(doc)?;
+    let room = cx.memory.clone();
+    if is_large(&Value::Document(doc)) {
+        room.grow(projected_bytes(fields, mode, &Value::Document(doc)))?;
+    }
     let mut out = project(fields, mode, doc, true);
+    drop(room);
     if fields.computes {
         Computation { root: doc, cx, in_array: false, bytes: 0 }.fields(fields, &mut out)?;
     }
@@ -33,6 +38,25 @@ pub(super) fn stays(node: Option<&FieldAction>, mode: Mode) -> bool {
     }
 }
 
+/// About the memory that [`project_value`] takes.
+fn projected_bytes(fields: &Fields, mode: Mode, value: &Value<'_>) -> usize {
+    let whole = |value: Value<'_>| size_of::<Bson>() + decoded_bytes(&value);
+    let field = |(name, value): (&str, Value<'_>)| match (fields.get(name), value) {
+        (Some(FieldAction::Fields(inner)), _) => projected_bytes(inner, mode, &value),
+        (Some(FieldAction::Slice(slice)), Value::Array(array)) => slice.select(array).map(whole).sum(),
+        (Some(FieldAction::Slice(_)), _) => whole(value),
+        (node, _) if stays(node, mode) => whole(value),
+        _ => 0,
+    };
+    let contents = match value {
+        // A document has room for three fields at least.
+        Value::Document(document) => document.iter().map(field).sum::<usize>().max(3 * size_of::<Bson>()),
+        Value::Array(array) => array.iter().map(|element| projected_bytes(fields, mode, &element)).sum(),
+        scalar => decoded_bytes(scalar),
+    };
+    size_of::<Bson>() + contents
+}
+
 /// `slices` is false below an array in an array, which `$slice` does not reach in MongoDB.
 fn project(fields: &Fields, mode: Mode, doc: DocRef<'_>, slices: bool) -> Document {
     let mut out = Document::new();
@@ -40,7 +64,9 @@ fn project(fields: &Fields, mode: Mode, doc: DocRef<'_>, slices: bool) -> Docume
         let projected = match fields.get(name) {
             Some(FieldAction::Fields(inner)) => project_value(inner, mode, &value, slices),
             Some(FieldAction::Slice(slice)) => match value {
-                Value::Array(array) if slices => Some(Bson::Array(slice.apply(array))),
+                Value::Array(array) if slices => {
+                    Some(slice.select(array).map(|element| element.to_bson()).collect())
+                }
                 other => Some(other.to_bson()),
             },
             // Where other fields stay, a computed one replaces an existing one in its place.

@@ -32,7 +32,7 @@ impl Slice {
     }
 
     /// The selected elements.
-    pub(super) fn apply(self, array: ArrayRef<'_>) -> Vec<Bson> {
+    pub(super) fn select(self, array: ArrayRef<'_>) -> impl Iterator<Item = Value<'_>> {
         let keep = usize::try_from(self.limit.unsigned_abs()).unwrap_or(usize::MAX);
         let skip = match self.skip {
             None if self.limit >= 0 => 0,
@@ -42,7 +42,7 @@ impl Slice {
                 if skip >= 0 { distance } else { array.len().saturating_sub(distance) }
             }
         };
-        array.iter().skip(skip).take(keep).map(|value| value.to_bson()).collect()
+        array.iter().skip(skip).take(keep)
     }
 }
 

@@ -42,12 +42,12 @@ impl ArrayFilters {
     }
 
     /// Fails when the update does not use every filter.
-    pub(super) fn check_all_used(&self, used: &BTreeSet<String>, update: &Document) -> Result<()> {
+    pub(super) fn check_all_used(&self, used: &BTreeSet<String>, update: DocRef<'_>) -> Result<()> {
         match self.0.keys().find(|identifier| !used.contains(*identifier)) {
             None => Ok(()),
             Some(identifier) => Err(Error::failed_to_parse(format!(
                 "The array filter for identifier '{identifier}' was not used in the update {}",
-                display::show_document(DocRef::Tree(update))
+                display::show_document(update)
             ))),
         }
     }

@@ -6,35 +6,29 @@ use bson::Bson;
 use super::operator::{Change, kind_name};
 use crate::context::EvalContext;
 use crate::display;
-use crate::value::{DocRef, Value};
+use crate::value::{DocBuf, DocRef, RawElement, Value};
 
-/// A constant to assign, with its encoding for `splice`.
+/// A constant to assign. It is decoded only where `splice` cannot copy it.
 #[derive(Debug)]
 pub(super) struct Assign {
-    /// The value.
-    pub(super) value: Bson,
-    /// The value's type byte and encoding.
-    pub(super) encoded: (u8, Vec<u8>),
+    /// A document of one field.
+    wrapped: DocBuf,
     /// The nesting depth of the value; 0 for a scalar.
     pub(super) depth: usize,
 }
 
 impl Assign {
-    /// Encodes the value once for all documents.
-    pub(super) fn new(value: Bson) -> Result<Assign> {
-        let mut bytes = Vec::new();
-        let tag = super::splice::encode_value(value.clone(), &mut bytes)?;
-        let depth = super::finish::depth(&value);
-        Ok(Assign { value, encoded: (tag, bytes), depth })
+    /// `value` must be canonical.
+    pub(super) fn new(value: &Value<'_>) -> Result<Assign> {
+        Ok(Assign { wrapped: DocBuf::of_field("", *value)?, depth: super::finish::depth(value) })
     }
 
-    /// Overwrites the value.
-    pub(super) fn modify(&self, value: &mut Bson) -> Change {
-        if identical(value, &self.value) {
-            return Change::Same;
-        }
-        *value = self.value.clone();
-        Change::Written
+    pub(super) fn encoded(&self) -> RawElement<'_> {
+        self.wrapped.as_raw().iter().next_element().expect("a document of one field has an element")
+    }
+
+    pub(super) fn value(&self, cx: &EvalContext) -> Result<Bson> {
+        cx.copy(&self.encoded().decode().expect("it was encoded here"))
     }
 }
 

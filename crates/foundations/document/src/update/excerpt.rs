@@ -21,7 +21,7 @@ use super::splice::{push_field, push_header};
 use super::tree::{Fields, Name, UpdateNode, element_index};
 use super::walk::PADDING_MAX;
 use crate::context::EvalContext;
-use crate::value::{ArrayRef, RawDoc, RawElement, is_canonical};
+use crate::value::{ArrayRef, RawDoc, RawElement, Value, is_canonical};
 
 /// A smaller value is decoded as a whole.
 pub(super) const LARGE_BYTES_MIN: usize = 1024;
@@ -169,7 +169,7 @@ fn name_of<'a>(part: &RawElement<'a>) -> &'a str {
 impl Excerpt<'_> {
     /// Appends the whole field, given the changed excerpt.
     pub(super) fn write(&self, changed: Bson, out: &mut Vec<u8>) -> Result<()> {
-        finish::check_depth(finish::depth(&changed))?;
+        finish::check_depth(finish::depth(&Value::from(&changed)))?;
         push_header(self.old.tag, self.old.name, out);
         let start = out.len();
         out.extend_from_slice(&[0; 4]);

@@ -7,7 +7,7 @@ use bson::{Bson, Document};
 
 use crate::display;
 use crate::validate::check_id;
-use crate::value::{DocBuf, Value};
+use crate::value::{DocBuf, DocRef, Value};
 
 /// MongoDB's code for a document that an update made too large.
 const UPDATED_TOO_LARGE: Code = Code(17419);
@@ -48,11 +48,12 @@ pub(super) fn check_size(bytes: usize) -> Result<()> {
 }
 
 /// The nesting depth of a value: 0 for a scalar, 1 for `{}`.
-pub(super) fn depth(value: &Bson) -> usize {
+pub(super) fn depth(value: &Value<'_>) -> usize {
     match value {
-        Bson::Document(document) => document_depth(document),
-        Bson::Array(elements) => 1 + elements.iter().map(depth).max().unwrap_or(0),
-        Bson::JavaScriptCodeWithScope(code) => document_depth(&code.scope),
+        Value::Document(document) | Value::JavaScriptWithScope { scope: document, .. } => {
+            document_depth(*document)
+        }
+        Value::Array(elements) => 1 + elements.iter().map(|element| depth(&element)).max().unwrap_or(0),
         _ => 0,
     }
 }
@@ -110,12 +111,12 @@ pub(super) fn id_was_altered(id: &Bson) -> Error {
     )
 }
 
-fn document_depth(document: &Document) -> usize {
-    1 + document.iter().map(|(_, value)| depth(value)).max().unwrap_or(0)
+fn document_depth(document: DocRef<'_>) -> usize {
+    1 + document.iter().map(|(_, value)| depth(&value)).max().unwrap_or(0)
 }
 
 fn encode(document: Document) -> Result<DocBuf> {
-    if document_depth(&document) > NESTING_MAX {
+    if document_depth(DocRef::Tree(&document)) > NESTING_MAX {
         return Err(too_deep());
     }
     DocBuf::encode(&with_id_first(document))

@@ -220,8 +220,15 @@ impl Update {
         array_filters: &[DocRef<'_>],
         variables: &Variables,
     ) -> Result<Update> {
+        let decoded = || variables.with_room(&Value::Document(update), || update.to_document());
         if update.iter().next().is_some_and(|(first, _)| first.starts_with('$')) {
-            let modifiers = parse::modifiers(&update.to_document(), array_filters, variables)?;
+            let tree = if is_canonical(&Value::Document(update), limits::NESTING_MAX) {
+                None
+            } else {
+                Some(decoded()?)
+            };
+            let modifiers =
+                parse::modifiers(tree.as_ref().map_or(update, DocRef::Tree), array_filters, variables)?;
             let splices = splice::suits(&modifiers.fields);
             return Ok(Update { form: Form::Modifiers { modifiers, splices } });
         }
@@ -233,7 +240,7 @@ impl Update {
         if let Some((name, _)) = update.iter().find(|(name, _)| name.starts_with('$')) {
             return Err(finish::dollar_prefixed(name));
         }
-        let new = canonical_bytes(update).map_or_else(|| Row::Tree(update.to_document()), copied);
+        let new = canonical_bytes(update).map_or_else(|| decoded().map(Row::Tree), |raw| Ok(copied(raw)))?;
         Ok(Update { form: Form::Replacement(new) })
     }
 }

@@ -100,8 +100,8 @@ impl Operator {
     /// The value that the operator gives an absent field; `None` to leave it absent.
     pub(super) fn create(&self, site: &Site<'_>) -> Result<Option<Bson>> {
         match self {
-            Operator::Set(assign) => Ok(Some(assign.value.clone())),
-            Operator::SetOnInsert(assign) => Ok(site.inserting.then(|| assign.value.clone())),
+            Operator::Set(assign) => assign.value(site.cx).map(Some),
+            Operator::SetOnInsert(assign) => site.inserting.then(|| assign.value(site.cx)).transpose(),
             Operator::CurrentDate(kind) => Ok(Some(kind.value(site.cx))),
             Operator::Arithmetic(arithmetic) => Ok(Some(arithmetic.create())),
             Operator::MinMax(min_max) => Ok(Some(min_max.value.clone())),
@@ -116,8 +116,10 @@ impl Operator {
     /// Changes a value in place.
     pub(super) fn modify(&self, value: &mut Bson, site: &Site<'_>) -> Result<Change> {
         match self {
-            Operator::Set(assign) => Ok(assign.modify(value)),
-            Operator::SetOnInsert(assign) if site.inserting => Ok(assign.modify(value)),
+            Operator::Set(assign) => Ok(super::assign::replace(value, assign.value(site.cx)?)),
+            Operator::SetOnInsert(assign) if site.inserting => {
+                Ok(super::assign::replace(value, assign.value(site.cx)?))
+            }
             Operator::CurrentDate(kind) => Ok(super::assign::replace(value, kind.value(site.cx))),
             Operator::Unset => Ok(Change::Removed),
             Operator::Arithmetic(arithmetic) => arithmetic.modify(value, site),

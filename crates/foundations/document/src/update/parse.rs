@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use base::{Code, Error, Result};
-use bson::{Bson, Document};
+use bson::Bson;
 
 use super::add_to_set::AddToSet;
 use super::arithmetic::{Arithmetic, Operation};
@@ -13,7 +13,7 @@ use super::array_filters::ArrayFilters;
 use super::assign::{Assign, CurrentDate};
 use super::bit::Bits;
 use super::min_max::MinMax;
-use super::operator::{Leaf, Operator, kind_name};
+use super::operator::{Leaf, Operator};
 use super::pop::End;
 use super::pull::Pull;
 use super::push::Push;
@@ -21,7 +21,7 @@ use super::rename::Rename;
 use super::tree::{Fields, Name, Step};
 use crate::context::Variables;
 use crate::display;
-use crate::value::DocRef;
+use crate::value::{DocRef, Value};
 
 /// Steps for parsing the change of one field.
 const FIELD_STEPS: u64 = 8;
@@ -62,33 +62,33 @@ pub const OPERATORS: &[&str] = &[
     "$unset",
 ];
 
-/// Parses a document of operators.
+/// Parses a document of operators, which must be canonical.
 pub(super) fn modifiers(
-    update: &Document,
+    update: DocRef<'_>,
     array_filters: &[DocRef<'_>],
     variables: &Variables,
 ) -> Result<Modifiers> {
     let mut parsed =
         Modifiers { array_filters: ArrayFilters::parse(array_filters, variables)?, ..Modifiers::default() };
     let mut used = BTreeSet::new();
-    for (operator, fields) in update {
-        if !OPERATORS.contains(&operator.as_str()) {
+    for (operator, fields) in update.iter() {
+        if !OPERATORS.contains(&operator) {
             return Err(Error::failed_to_parse(format!(
                 "Unknown modifier: {operator}. Expected a valid update modifier or pipeline-style update \
                  specified as an array"
             )));
         }
-        let Bson::Document(fields) = fields else {
+        let Value::Document(fields) = fields else {
             return Err(Error::failed_to_parse(format!(
                 "Modifiers operate on fields but we found type {} instead. For example: {{$mod: {{<field>: \
                  ...}}}} not {{{operator}: {}}}",
-                kind_name(fields),
-                display::show_bson(fields)
+                fields.kind().name(),
+                display::show_value(&fields)
             )));
         };
-        for (path, argument) in fields {
+        for (path, argument) in fields.iter() {
             variables.step(FIELD_STEPS)?;
-            parsed.add(operator, path, argument, variables, &mut used)?;
+            parsed.add(operator, path, &argument, variables, &mut used)?;
         }
     }
     parsed.array_filters.check_all_used(&used, update)?;
@@ -100,13 +100,14 @@ impl Modifiers {
         &mut self,
         operator: &str,
         path: &str,
-        argument: &Bson,
+        argument: &Value<'_>,
         variables: &Variables,
         used: &mut BTreeSet<String>,
     ) -> Result<()> {
+        let decoded = || variables.with_room(argument, || argument.to_bson());
         let steps = parse_steps(path)?;
         if operator == "$rename" {
-            return self.add_rename(path, steps, argument);
+            return self.add_rename(path, steps, &decoded()?);
         }
         for step in &steps {
             if let Step::Elements(identifier) = step {
@@ -114,8 +115,14 @@ impl Modifiers {
                 used.insert(identifier.clone());
             }
         }
-        let parsed = parse_operator(operator, path, argument, variables)?;
-        let argument_bytes = super::finish::encoded_bytes(argument);
+        let (parsed, argument_bytes) = if let "$set" | "$setOnInsert" = operator {
+            let assign = Assign::new(argument)?;
+            let bytes = assign.encoded().value.len();
+            (if operator == "$set" { Operator::Set(assign) } else { Operator::SetOnInsert(assign) }, bytes)
+        } else {
+            let argument = decoded()?;
+            (parse_operator(operator, path, &argument, variables)?, super::finish::encoded_bytes(&argument))
+        };
         self.insert(path, steps, Leaf { operator: parsed, argument_bytes })
     }
 
@@ -154,9 +161,7 @@ fn parse_operator(name: &str, path: &str, argument: &Bson, variables: &Variables
         "$pull" => Operator::Pull(Pull::parse(argument, variables)?),
         "$pullAll" => Operator::Pull(Pull::parse_all(argument, variables)?),
         "$push" => Operator::Push(Push::parse(argument)?),
-        "$setOnInsert" => Operator::SetOnInsert(Assign::new(argument.clone())?),
-        "$unset" => Operator::Unset,
-        _ => Operator::Set(Assign::new(argument.clone())?),
+        _ => Operator::Unset,
     })
 }
 

@@ -67,7 +67,6 @@ impl Pull {
         Ok(if elements.len() < before { Change::Written } else { Change::Same })
     }
 
-    /// Whether the element is to be removed. Also returns the element, because a filter needs it in a document of its
     /// Whether an element goes. It is decoded only if a condition needs that.
     pub(super) fn matches_encoded(&self, element: &Value<'_>, cx: &EvalContext) -> Result<bool> {
         match (self, element) {
@@ -78,7 +77,7 @@ impl Pull {
         }
     }
 
-    /// own.
+    /// The same for a decoded element. Also returns it, because a filter needs it in a document of its own.
     fn matches(&self, element: Bson, cx: &EvalContext) -> Result<(bool, Bson)> {
         let Pull::Values(filter) = self else {
             return Ok((self.matches_encoded(&Value::from(&element), cx)?, element));

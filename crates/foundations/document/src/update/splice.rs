@@ -15,7 +15,7 @@ use super::finish;
 use super::operator::{Change, Operator, Site};
 use super::tree::{Fields, UpdateNode};
 use crate::context::EvalContext;
-use crate::value::{DocBuf, RawDoc, RawElement};
+use crate::value::{DocBuf, RawDoc, RawElement, Value};
 
 /// Most fields of an update that is spliced: each of them is compared with each field of the document.
 const FIELDS_MAX: usize = 16;
@@ -132,7 +132,7 @@ pub(super) fn push_header(tag: u8, name: &[u8], out: &mut Vec<u8>) {
 
 /// Appends a field. Fails if it nests too deep for a top-level field.
 pub(super) fn push_field(name: &str, value: Bson, out: &mut Vec<u8>) -> Result<()> {
-    finish::check_depth(finish::depth(&value))?;
+    finish::check_depth(finish::depth(&Value::from(&value)))?;
     let start = out.len();
     push_header(0, name.as_bytes(), out);
     let tag = encode_value(value, out)?;
@@ -233,7 +233,7 @@ impl Splices<'_> {
         match operator {
             Operator::SetOnInsert(_) => {}
             Operator::Set(assign) => {
-                let (tag, bytes) = (assign.encoded.0, assign.encoded.1.as_slice());
+                let RawElement { tag, value: bytes, .. } = assign.encoded();
                 if tag != target.element.tag || bytes != target.element.value {
                     finish::check_depth(assign.depth)?;
                     self.replace(target, name, tag, bytes);
@@ -250,7 +250,7 @@ impl Splices<'_> {
                     other.modify(&mut value, site)
                 })?;
                 if change == Change::Written {
-                    finish::check_depth(finish::depth(&value))?;
+                    finish::check_depth(finish::depth(&Value::from(&value)))?;
                     let mut bytes = Vec::new();
                     let tag = encode_value(value, &mut bytes)?;
                     self.replace(target, name, tag, &bytes);
@@ -295,7 +295,8 @@ impl Splices<'_> {
 fn append(operator: &Operator, name: &str, site: &Site<'_>, out: &mut Vec<u8>) -> Result<()> {
     if let Operator::Set(assign) = operator {
         finish::check_depth(assign.depth)?;
-        out.extend_from_slice(&element(assign.encoded.0, name, &assign.encoded.1));
+        let encoded = assign.encoded();
+        out.extend_from_slice(&element(encoded.tag, name, encoded.value));
         return Ok(());
     }
     match operator.create(site)? {

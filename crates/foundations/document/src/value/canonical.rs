@@ -13,7 +13,7 @@ use super::{ArrayRef, DocRef, ElementNames, RawDoc, RawElement, Value};
 const COMPARED_NAMES_MAX: usize = 12;
 
 /// Whether the value is unchanged by decoding, and has at most `levels` levels of documents and arrays. A tree always counts as such.
-pub(crate) fn is_canonical(value: &Value<'_>, levels: usize) -> bool {
+pub fn is_canonical(value: &Value<'_>, levels: usize) -> bool {
     match value {
         Value::Document(DocRef::Raw(raw)) => has_canonical_fields(*raw, false, levels, &mut Vec::new()),
         Value::Array(ArrayRef::Raw(raw)) => has_canonical_fields(*raw, true, levels, &mut Vec::new()),

@@ -15,6 +15,14 @@ pub struct DocWriter {
     is_spoiled: bool,
 }
 
+impl DocBuf {
+    /// The document with this one field. An encoded value is not decoded for that.
+    pub fn of_field(name: &str, value: Value<'_>) -> base::Result<DocBuf> {
+        let by_tree = || DocBuf::encode(&[(name.to_owned(), value.to_bson())].into_iter().collect());
+        DocWriter::of([(name, value)]).map_or_else(by_tree, Ok)
+    }
+}
+
 impl DocWriter {
     /// An empty document with room for this many bytes.
     #[inline]

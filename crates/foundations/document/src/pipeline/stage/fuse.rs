@@ -150,7 +150,7 @@ fn score_detail(input: &FusionInput, hit: Option<InputHit<'_>>, value: f64) -> D
 
 impl RowStep for FuseStep {
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
-        let row = row.into_tree();
+        let row = row.decode(cx)?;
         if self.fusion.normalization != Normalization::MinMax {
             return self.add(row, cx).map(|()| None);
         }
@@ -168,7 +168,7 @@ impl RowStep for FuseStep {
         cx.set_metadata(None);
         for _ in 0..Batch::ROWS_MAX {
             let Some(row) = self.waiting.pop(cx)? else { return self.best.finish(cx) };
-            self.add(row.into_tree(), cx)?;
+            self.add(row.decode(cx)?, cx)?;
             cx.memory.set(held)?;
         }
         Ok(Flow::More)
@@ -176,7 +176,7 @@ impl RowStep for FuseStep {
 
     fn next_held(&mut self, cx: &EvalContext) -> Result<Option<Row>> {
         let Some((score, row)) = self.best.next_row()? else { return Ok(None) };
-        let mut row = row.into_tree();
+        let mut row = row.decode(cx)?;
         let Some(Bson::Document(document)) = row.remove(ranked::ROW) else { return Err(invalid_partial()) };
         let mut metadata = Metadata::default().with(MetadataField::Score, score);
         if self.fusion.has_details {

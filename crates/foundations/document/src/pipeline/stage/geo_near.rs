@@ -209,13 +209,13 @@ impl GeoNearStep {
 }
 
 impl RowStep for GeoNearStep {
-    fn push(&mut self, row: Row, _: &EvalContext) -> Result<Option<Row>> {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let GeoNear { distance_field, location_field, multiplier, .. } = &self.stage;
         let Some(metadata) = row.metadata().cloned() else { return Ok(Some(row)) };
         if distance_field.is_none() && location_field.is_none() {
             return Ok(Some(row));
         }
-        let mut document = row.into_tree();
+        let mut document = row.decode(cx)?;
         if let (Some(field), Some(Bson::Double(distance))) =
             (distance_field, metadata.get(MetadataField::GeoNearDistance))
         {

@@ -88,7 +88,7 @@ impl RowStep for RankStep {
                 hit.insert(name, value);
             }
         }
-        let row = row.into_tree();
+        let row = row.decode(cx)?;
         let id = row.get("_id").cloned().unwrap_or(Bson::Null);
         Ok(Some(Row::Tree(doc! { ranked::ID: id, ranked::HITS: hit, ranked::ROW: row })))
     }

@@ -289,7 +289,7 @@ impl UnwindStep {
                 None => {
                     let Some(row) = self.input.pop() else { break };
                     cx.read_document(row.as_doc())?;
-                    self.begin(row, &mut out)
+                    self.begin(row, cx, &mut out)?
                 }
             };
         }
@@ -299,47 +299,46 @@ impl UnwindStep {
     }
 
     /// The elements of a row. A row without any goes to `out` if it stays, and a large one to `shared`.
-    fn begin(&mut self, row: Row, out: &mut UnwoundBuilder) -> Option<Elements> {
+    fn begin(&mut self, row: Row, cx: &EvalContext, out: &mut UnwoundBuilder) -> Result<Option<Elements>> {
         let (value, has_index) = (nested(row.as_doc(), &self.path), self.unwind.index_field.is_some());
         if let Some(Value::Array(array)) = value
             && let Some(shared) = SharedDocument::of(&row, array, &self.unwind)
         {
             self.shared = Some(shared);
-            return None;
+            return Ok(None);
         }
         if let (DocRef::Raw(document), Some(Value::Array(ArrayRef::Raw(array))), false) =
             (row.as_doc(), value, has_index)
             && let Some(place) = ArrayPlace::of(document, array)
         {
-            return Some(Elements::InPlace(row, place));
+            return Ok(Some(Elements::InPlace(row, place)));
         }
         let elements: Option<Vec<Bson>> = match value {
-            None | Some(Value::Null | Value::Undefined) if !self.unwind.preserves_empty => return None,
-            Some(Value::Array(array)) if array.is_empty() && !self.unwind.preserves_empty => return None,
-            Some(Value::Array(array)) => Some(array.iter().map(|element| element.to_bson()).collect()),
+            None | Some(Value::Null | Value::Undefined) if !self.unwind.preserves_empty => return Ok(None),
+            Some(Value::Array(array)) if array.is_empty() && !self.unwind.preserves_empty => return Ok(None),
+            Some(Value::Array(array)) => {
+                cx.check_room(row.as_doc())?;
+                Some(array.iter().map(|element| element.to_bson()).collect())
+            }
             _ if has_index => None,
             _ => {
                 out.push(row);
-                return None;
+                return Ok(None);
             }
         };
-        let (metadata, mut document) = (row.metadata().cloned(), row.into_tree());
+        let (metadata, mut document) = (row.metadata().cloned(), row.decode(cx)?);
         match elements {
             Some(elements) if !elements.is_empty() => {
                 set_path(&mut document, self.path.parts(), Bson::Null);
-                return Some(Elements::Copied {
-                    document,
-                    metadata,
-                    elements: elements.into_iter(),
-                    index: 0,
-                });
+                let elements = elements.into_iter();
+                return Ok(Some(Elements::Copied { document, metadata, elements, index: 0 }));
             }
             Some(_) => remove_path(&mut document, self.path.parts()),
             None => {}
         }
         self.unwind.add_index(&mut document, Bson::Null);
         out.push(Row::Tree(document).with_metadata(metadata.as_ref()));
-        None
+        Ok(None)
     }
 
     /// Adds the rows of some elements to `out`, and returns the others.

@@ -292,7 +292,7 @@ impl RowStep for VectorSearchStep {
                 None => return Ok(None),
             },
             Part::Router => {
-                let mut row = row.into_tree();
+                let mut row = row.decode(cx)?;
                 match (row.remove(SCORE_FIELD), row.remove(ROW_FIELD)) {
                     (Some(Bson::Double(score)), Some(Bson::Document(row))) => (score, Row::Tree(row)),
                     _ => return Err(invalid_partial()),
@@ -308,10 +308,10 @@ impl RowStep for VectorSearchStep {
         self.best.finish(cx)
     }
 
-    fn next_held(&mut self, _: &EvalContext) -> Result<Option<Row>> {
+    fn next_held(&mut self, cx: &EvalContext) -> Result<Option<Row>> {
         let Some((score, row)) = self.best.next_row()? else { return Ok(None) };
         if self.part == Part::Shard {
-            return Ok(Some(Row::Tree(doc! { SCORE_FIELD: score, ROW_FIELD: row.into_tree() })));
+            return Ok(Some(Row::Tree(doc! { SCORE_FIELD: score, ROW_FIELD: row.decode(cx)? })));
         }
         let metadata = Metadata::default().with(MetadataField::VectorSearchScore, score);
         Ok(Some(row.with_metadata(Some(&Arc::new(metadata.with(MetadataField::Score, score))))))

@@ -224,11 +224,13 @@ impl RowStep for WindowStep {
             cx.step(1)?;
             let value = run.value(field, partition.index, &mut partition.held, cx)?;
             cx.read(&Value::from(&value))?;
-            row = with_value(row, &field.path, value);
+            row = with_value(row, &field.path, value, cx)?;
         }
         partition.index += 1;
         if self.stage.has_computed_partition {
-            row = without_partition(row);
+            let mut document = row.decode(cx)?;
+            document.remove(PARTITION_FIELD);
+            row = Row::Tree(document);
         }
         Ok(Some(row.with_metadata(metadata.as_ref())))
     }
@@ -244,19 +246,15 @@ impl RowStep for WindowStep {
 }
 
 /// The row with a value at a path. It stays bytes if the path leads through documents.
-fn with_value(row: Row, path: &Path, value: Bson) -> Row {
+fn with_value(row: Row, path: &Path, value: Bson, cx: &EvalContext) -> Result<Row> {
     let name = path.parts().last().map_or("", |part| part.name.as_str());
-    row.with_field(path.parts(), &|writer, _| writer.field(name, &Value::from(&value))).unwrap_or_else(|| {
-        let mut document = row.into_tree();
-        add_at(&mut document, path.parts(), value);
-        Row::Tree(document)
-    })
-}
-
-fn without_partition(row: Row) -> Row {
-    let mut document = row.into_tree();
-    document.remove(PARTITION_FIELD);
-    Row::Tree(document)
+    if let Some(written) = row.with_field(path.parts(), &|writer, _| writer.field(name, &Value::from(&value)))
+    {
+        return Ok(written);
+    }
+    let mut document = row.decode(cx)?;
+    add_at(&mut document, path.parts(), value);
+    Ok(Row::Tree(document))
 }
 
 /// Sets the value at a path as `$addFields` does: in every document of an array, and in place of other values along the
