@@ -336,9 +336,8 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     main(&options(arguments)?).map_err(|failure| {
         let message = match &failure {
             server::Failure::Options(_) => format!("{failure}{}", environment_note()),
-            server::Failure::Name(_) => failure.to_string(),
-            // The error was already logged.
-            _ => String::new(),
+            _ if server::has_logged_end() => String::new(),
+            _ => failure.to_string(),
         };
         Failure { message, exit_code: failure.exit_code() }
     })

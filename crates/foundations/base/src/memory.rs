@@ -9,6 +9,7 @@
 //!   small ones.
 //! - What could be on disk leaves half of the budget to what cannot ([`Reservation::set_spillable`]).
 //! - A refusal advises a retry only if the operation would have got the memory without the others.
+//! - A large reservation also needs memory that the process really has left ([`MemoryBudget::within`]).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -25,6 +26,10 @@ const PARTS: usize = 8;
 /// Reservations take and return memory in multiples of this.
 const STEP_BYTES: usize = MEBIBYTE;
 const MEBIBYTE: usize = 1024 * 1024;
+/// A large write is copied about so many times on its way to the disk and to other nodes. No reservation counts the copies.
+const COPIES: usize = 3;
+/// The budgets of Raft, the network and the store limit the copies to about this.
+const COPIES_BYTES_MAX: usize = 256 * MEBIBYTE;
 
 /// The memory for all clients of a node. Copies share it. The default has no limit and counts nothing.
 ///
@@ -43,6 +48,8 @@ pub struct MemoryAccount(u64);
 #[derive(Debug, Default)]
 struct Shared {
     bytes_max: usize,
+    /// Measures how much more the process can take.
+    free_bytes: Option<fn() -> usize>,
     ledger: Mutex<Ledger>,
     accounts_opened: AtomicU64,
     shortages: AtomicU64,
@@ -85,6 +92,19 @@ impl Shared {
         self.bytes_max - if bytes <= SMALL_BYTES { 0 } else { self.bytes_max / PARTS }
     }
 
+    /// What the process has left for a reservation of this size. Small ones do not pay for the measurement.
+    fn free_for(&self, bytes: usize) -> usize {
+        self.free_bytes.filter(|_| bytes > SMALL_BYTES).map_or(usize::MAX, |measure| measure())
+    }
+
+    /// Whether the process can take `more`, and the copies of all that is reserved. An operation that is alone needs no room for
+    /// copies, so that the largest message can pass on the smallest node.
+    fn has_room(&self, ledger: &Ledger, account: MemoryAccount, more: usize, free: usize) -> bool {
+        let is_alone = ledger.total - ledger.of(account) <= self.bytes_max / PARTS / 2;
+        let copies = ledger.total.saturating_add(more).saturating_mul(COPIES).min(COPIES_BYTES_MAX);
+        more.saturating_add(if is_alone { 0 } else { copies }) <= free
+    }
+
     /// The error for an account that does not get `more` for a reservation of `bytes`.
     fn refusal(&self, ledger: &Ledger, account: MemoryAccount, more: usize, bytes: usize) -> Error {
         let node = MemoryAccount::default();
@@ -115,8 +135,16 @@ impl Shared {
 impl MemoryBudget {
     /// A budget of this many bytes.
     pub fn new(bytes_max: usize) -> MemoryBudget {
-        let shared = Box::leak(Box::new(Shared { bytes_max, ..Shared::default() }));
-        MemoryBudget { shared: Some(shared), account: MemoryAccount::default() }
+        MemoryBudget::of(Shared { bytes_max, ..Shared::default() })
+    }
+
+    /// The same in a process that can take only as much more as `free_bytes` measures.
+    pub fn within(bytes_max: usize, free_bytes: fn() -> usize) -> MemoryBudget {
+        MemoryBudget::of(Shared { bytes_max, free_bytes: Some(free_bytes), ..Shared::default() })
+    }
+
+    fn of(shared: Shared) -> MemoryBudget {
+        MemoryBudget { shared: Some(Box::leak(Box::new(shared))), account: MemoryAccount::default() }
     }
 
     /// The account of a new operation.
@@ -157,10 +185,20 @@ impl MemoryBudget {
     /// Takes `more` for a reservation whose holder then uses `bytes`.
     fn take(self, more: usize, bytes: usize) -> Result<()> {
         let Some(shared) = self.shared else { return Ok(()) };
+        let free = shared.free_for(bytes);
         let mut ledger = shared.ledger();
         if ledger.total.saturating_add(more) > shared.limit_for(bytes) {
             shared.shortages.fetch_add(1, Ordering::Relaxed);
             return Err(shared.refusal(&ledger, self.account, more, bytes));
+        }
+        if !shared.has_room(&ledger, self.account, more, free) {
+            shared.shortages.fetch_add(1, Ordering::Relaxed);
+            let message = format!(
+                "This node is too close to the limit of its memory for an operation of {} MiB. Retry in a moment, or give the node \
+                 more memory",
+                bytes.div_ceil(MEBIBYTE)
+            );
+            return Err(Error::new(Code::EXCEEDED_MEMORY_LIMIT, message));
         }
         ledger.add(self.account, more);
         Ok(())
@@ -170,8 +208,10 @@ impl MemoryBudget {
     /// gets some too. That may be the stage to which it passes its rows.
     fn take_spare(self, more: usize, bytes: usize) -> bool {
         let Some(shared) = self.shared else { return true };
+        let free = shared.free_for(bytes);
         let mut ledger = shared.ledger();
-        let is_spare = ledger.total.saturating_add(more).saturating_add(bytes) <= shared.bytes_max / 2;
+        let needed = more.saturating_add(bytes);
+        let is_spare = ledger.total.saturating_add(needed) <= shared.bytes_max / 2 && needed <= free;
         if is_spare {
             ledger.add(self.account, more);
         }
@@ -394,6 +434,19 @@ mod tests {
         assert!(!is_retried(45 * MIB));
         drop((message, neighbour));
         assert!(budget.shared.is_some_and(|shared| shared.ledger().by_account.is_empty()));
+    }
+
+    #[test]
+    fn a_process_that_is_nearly_full_takes_one_large_operation_at_a_time() {
+        let budget = MemoryBudget::within(128 * MIB, || 50 * MIB);
+        let [first, second] = [(); 2].map(|()| budget.charging(budget.open_account()).reservation());
+        assert!(first.grow(60 * MIB).is_err(), "the budget has it, but not the process");
+        assert_eq!(first.set_spillable(30 * MIB), Ok(false));
+        assert_eq!(first.grow(45 * MIB), Ok(()));
+        assert!(second.grow(5 * MIB).expect_err("the copies need the rest").message.contains("Retry"));
+        assert_eq!(second.grow(SMALL_BYTES), Ok(()));
+        drop(first);
+        assert_eq!(second.grow(40 * MIB), Ok(()));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The control groups of this process, and their memory limit, under Linux.
 //!
-//! Containers and systemd's `MemoryMax=` set it. Invariant: the limit is the lowest of the process's own group and of all
+//! Containers and systemd's `MemoryMax=` set it. `MemoryHigh=` counts too: beyond it, the kernel all but stops the process.
+//! Invariant: the limit is the lowest of the process's own group and of all
 //! groups above it, in version 1 and 2 of control groups. What cannot be read sets no limit.
 
 use std::path::{Component, Path, PathBuf};
@@ -18,7 +19,8 @@ pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
     for folder in folders(root, "memory") {
         let read = |file: &str| std::fs::read_to_string(folder.join(file)).ok();
         let limit = read("memory.max").or_else(|| read("memory.limit_in_bytes"));
-        limits.extend(limit.and_then(|text| text.trim().parse::<u64>().ok()));
+        let texts = [limit, read("memory.high")].into_iter().flatten();
+        limits.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
         // Version 1 also shows the limits of groups above the mount point.
         limits.extend(read("memory.stat").as_deref().and_then(inherited_limit));
     }
@@ -111,7 +113,8 @@ mod tests {
             limit("0::/../other", V2, &[("memory.max", "1000"), ("../other/memory.max", "1")]),
             Some(1000)
         );
-        assert_eq!(limit("0::/", V2, &[("memory.max", "max")]), None);
+        assert_eq!(limit("0::/", V2, &[("memory.max", "max"), ("memory.high", "max")]), None);
+        assert_eq!(limit("0::/", V2, &[("memory.max", "1000"), ("memory.high", "900")]), Some(900));
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod queue;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write};
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
@@ -200,6 +201,14 @@ pub(crate) fn start(format: Option<LogFormat>, recent: &Arc<RecentLog>) -> Resul
 pub(crate) fn log_end(failure: &Failure) {
     tracing::error!("{failure}");
     QUEUE.flush();
+    HAS_LOGGED_END.store(true, Ordering::Relaxed);
+}
+
+static HAS_LOGGED_END: AtomicBool = AtomicBool::new(false);
+
+/// Whether the log has the failure with which the node has ended. It lacks those that come before its first line.
+pub fn has_logged_end() -> bool {
+    HAS_LOGGED_END.load(Ordering::Relaxed)
 }
 
 #[cfg(test)]

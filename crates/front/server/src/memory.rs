@@ -26,7 +26,14 @@ pub(crate) fn default_cache_bytes(machine_bytes: u64) -> u64 {
 
 /// The default memory for clients.
 pub(crate) fn default_request_memory(machine_bytes: u64) -> u64 {
-    (machine_bytes / 16).clamp(128 * MIB, 4096 * MIB)
+    // A large document can take several hundred MiB once it is decoded.
+    (machine_bytes / 16).max((machine_bytes / 4).min(512 * MIB)).clamp(128 * MIB, 4096 * MIB)
+}
+
+/// The budget for entries that the store has not applied. A leader has each of them twice.
+pub(crate) fn unapplied_bytes(machine_bytes: u64) -> u64 {
+    (machine_bytes / 16).clamp(32 * MIB, replica::CompactionPolicy::default().unapplied_bytes_max)
+        * flush_factor(machine_bytes)
 }
 
 /// The limit for all memtables.

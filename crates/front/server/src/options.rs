@@ -68,8 +68,8 @@ pub struct Options {
     pub region: Option<String>,
     /// Size of the store's cache, in bytes. Default: a quarter of the machine's memory.
     pub cache_bytes: Option<u64>,
-    /// Memory for the requests, replies and operations of clients, in bytes. Default: a sixteenth of the machine's
-    /// memory, between 128 MiB and 4 GiB.
+    /// Memory for the requests, replies and operations of clients, in bytes. Default: between 128 MiB and 4 GiB,
+    /// by the machine's memory.
     pub request_memory: Option<u64>,
     /// Most simultaneous connections of clients. Default: 65,536.
     pub max_connections: Option<usize>,

@@ -32,8 +32,8 @@ pub fn directory_holder(data: &Path) -> Option<u32> {
     DataDirectory::holder(data)
 }
 
-/// Runs a node until SIGTERM or SIGINT, or until it fails. The result determines the exit code. It was already logged
-/// unless it is [`Failure::Options`] or [`Failure::Name`]. A node that must be rebuilt executes the program again, with the same arguments.
+/// Runs a node until SIGTERM or SIGINT, or until it fails. The result determines the exit code. The caller prints it
+/// unless [`crate::has_logged_end`]. A node that must be rebuilt executes the program again, with the same arguments.
 /// The process must exit afterwards.
 pub fn main(options: &Options) -> Result<(), Failure> {
     main_with(options, &|_| Ok(()))

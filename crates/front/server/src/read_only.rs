@@ -60,7 +60,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     let spawner =
         ThreadSpawner::new(tokio::runtime::Handle::current(), 1).map_err(cannot("start threads"))?;
     let spawner: Arc<dyn Spawner> = Arc::new(spawner);
-    let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
+    let memory = crate::headroom::budget(settings.request_memory);
     let (host, writer, segments) = start_host(&survivor, spawner.clone(), memory).await?;
     check_sign_in(&settings, &host)?;
     let listener = TcpListener::bind(settings.listen).await;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use router::Host;
 
-use crate::memory;
 use crate::warnings::Warnings;
 
 /// Interval for checking whether the cluster has users.
@@ -26,13 +25,6 @@ pub(crate) fn check_directory(path: &Path, warnings: &Warnings) {
              cluster's keys: run 'chmod 700 {path}', and restart the node"
         );
         warnings.set("directory", text);
-    }
-}
-
-/// Warns if the node may need more memory than the machine or its control group has.
-pub(crate) fn check_memory(cache_bytes: u64, request_memory: u64, warnings: &Warnings) {
-    if let Some(text) = memory::shortage(memory::machine_memory_bytes(), cache_bytes, request_memory) {
-        warnings.set("memory", text);
     }
 }
 

@@ -13,7 +13,7 @@ pub fn set_purge(purge: fn()) {
 }
 
 /// The allocator keeps free pages for seconds, and does not use those of small buffers for large ones.
-pub(crate) fn purge() {
+pub fn purge() {
     PURGE.get().inspect(|purge| purge());
 }
 

@@ -87,6 +87,16 @@ impl DiskStore {
         self.either(LsmStore::allow_prefixes, |_| ());
     }
 
+    /// Keeps the cache below this size, even if [`StoreOptions::cache_bytes`] is larger.
+    pub fn limit_cache(&self, bytes: u64) {
+        self.current.get().inspect(|store| store.limit_cache(bytes));
+    }
+
+    /// The size of the blocks in the cache.
+    pub fn cached_bytes(&self) -> u64 {
+        self.current.get().map_or(0, LsmStore::cached_bytes)
+    }
+
     /// Sets [`StoreOptions::pacer`], once.
     pub fn pace_with(&self, pacer: Box<dyn crate::CompactionPacer>) {
         self.options.pacer.get_or_init(|| pacer);

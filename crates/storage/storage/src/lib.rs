@@ -46,7 +46,7 @@ mod disk_store;
 // The store and the Raft log in memory, with injected faults.
 pub mod memory;
 
-pub use allocator::{allocated_bytes, set_purge};
+pub use allocator::{allocated_bytes, purge, set_purge};
 pub use blocking::blocking;
 pub use budget::{DiskBudget, DiskReservation, Purpose, Shortage, Volume};
 pub use cursor::{Chunk, Cursor, Pair};

@@ -222,6 +222,14 @@ impl LsmStore {
         self.shared.files.shares_prefixes.store(true, Ordering::Release);
     }
 
+    pub(crate) fn limit_cache(&self, bytes: u64) {
+        self.shared.files.cache.limit(bytes);
+    }
+
+    pub(crate) fn cached_bytes(&self) -> u64 {
+        self.shared.files.cache.bytes().0
+    }
+
     pub(crate) fn step(&self) -> Result<bool> {
         background::step(&self.shared)
     }

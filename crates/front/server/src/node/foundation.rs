@@ -28,7 +28,9 @@ use crate::peers::PeerService;
 use crate::place::{Enrolment, JoiningNode};
 use crate::security_options::ClientTls;
 use crate::warnings::Warnings;
-use crate::{Failure, OsEntropy, SystemClock, address_book, audit, authorities_file, founding, surroundings};
+use crate::{
+    Failure, OsEntropy, SystemClock, address_book, audit, authorities_file, founding, headroom, surroundings,
+};
 
 /// The connections that may wait to be accepted.
 const BACKLOG: u32 = 1_024;
@@ -77,7 +79,6 @@ impl Foundation {
         founding::clear_directory(&settings, &mut directory)?;
         let warnings = Arc::new(Warnings::default());
         surroundings::check_directory(&settings.data, &warnings);
-        surroundings::check_memory(settings.cache_bytes, settings.request_memory, &warnings);
         let clock = Arc::new(HybridClock::new(Arc::new(SystemClock::default())));
         let view = Arc::new(NodeView::new(clock.clone()));
         let clients = bind_for_clients(&settings, settings.listen).await?;
@@ -142,7 +143,7 @@ impl Foundation {
                 place
             }
         };
-        let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
+        let memory = headroom::budget(settings.request_memory);
         let directory = Arc::new(directory);
         let ground = Foundation {
             encryption: settings.key_source.clone().map(|source| Encryption::new(source, directory.clone())),

@@ -97,10 +97,17 @@ impl Foundation {
     pub(super) async fn open_engines(&self) -> Result<Engines, Failure> {
         let (directory, settings, files) = (self.directory.clone(), self.settings.clone(), self.files);
         let (progress, budget) = (self.view.startup.progress.clone(), self.disk.budget.clone());
+        let warnings = self.warnings.clone();
         self.view
             .startup
             .run("opening the data directory", move || {
-                Engines::open(&directory, &settings, files, budget, progress)
+                let engines = Engines::open(&directory, &settings, files, budget, progress)?;
+                crate::headroom::keep(
+                    &engines.store,
+                    (settings.cache_bytes, settings.request_memory),
+                    warnings,
+                )?;
+                Ok(engines)
             })
             .await
     }
@@ -118,7 +125,7 @@ impl Foundation {
         let factor = memory::flush_factor(memory::machine_memory_bytes());
         compaction.unflushed_bytes_max *= factor;
         compaction.backlog_bytes_max *= factor;
-        compaction.unapplied_bytes_max *= factor;
+        compaction.unapplied_bytes_max = memory::unapplied_bytes(memory::machine_memory_bytes());
         compaction.kept_entries_max = memory::kept_entries_max(memory::machine_memory_bytes());
         compaction.kept_bytes_max = compaction.kept_bytes_max.min(self.files.kept_log_bytes());
         compaction.witness_entries_max =

@@ -39,7 +39,12 @@ pub(super) struct BlockCache {
 }
 
 struct Division {
+    /// The lower of the next two.
     capacity: u64,
+    /// What the store has not lent.
+    owned: u64,
+    /// What the memory of the process allows.
+    limit: u64,
     /// The part of the capacity that data leaves to metadata.
     reserved: u64,
 }
@@ -67,7 +72,7 @@ impl BlockCache {
         BlockCache {
             data: blocks(capacity),
             metadata: blocks(metadata_bytes_max(capacity)),
-            division: Mutex::new(Division { capacity, reserved: 0 }),
+            division: Mutex::new(Division { capacity, owned: capacity, limit: u64::MAX, reserved: 0 }),
         }
     }
 
@@ -103,9 +108,20 @@ impl BlockCache {
         }
     }
 
-    pub(super) fn resize(&self, capacity: u64) {
+    pub(super) fn resize(&self, owned: u64) {
+        self.change(|division| division.owned = owned);
+    }
+
+    pub(super) fn limit(&self, bytes: u64) {
+        self.change(|division| division.limit = bytes);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Division)) {
         let mut division = self.division.lock();
-        *division = Division { capacity, reserved: division.reserved.min(metadata_bytes_max(capacity)) };
+        change(&mut division);
+        let capacity = division.owned.min(division.limit);
+        (division.capacity, division.reserved) =
+            (capacity, division.reserved.min(metadata_bytes_max(capacity)));
         resize(&self.metadata, metadata_bytes_max(capacity));
         resize(&self.data, capacity - division.reserved);
     }
