@@ -3,16 +3,15 @@
 //! `getaddrinfo` blocks, and asks a second name server only after five seconds (resolv.conf(5)). So a lookup has a thread of its own,
 //! and goes on when its caller gives up. The next caller gets its result.
 //!
-//! Always holds: a name has at most one lookup at a time. Remembered addresses are used only while the name server is slow or fails.
-//! They are forgotten when it denies the name, because another machine may have them then.
+//! Always holds: a name has at most one lookup at a time. Remembered addresses are used only while lookups are slow or fail. That
+//! includes "no such name": the C library reports the verdict of its last source, which may be a local one behind a dead name server.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -24,15 +23,8 @@ const NAMES_MAX: usize = 1_024;
 
 static NAMES: Names = Names(Mutex::new(BTreeMap::new()));
 
-#[derive(Clone)]
-enum Answer {
-    /// At least one address. Their ports are 0.
-    Found(Vec<SocketAddr>),
-    /// The name does not exist.
-    Denied(String),
-    /// No name server has answered.
-    Failed(String),
-}
+/// At least one address, whose port is 0, or the reason why there is none.
+type Answer = Result<Vec<SocketAddr>, String>;
 
 #[derive(Default)]
 struct Name {
@@ -68,11 +60,11 @@ impl Names {
         let wait = if is_known { FRESH_WAIT.saturating_sub(began.elapsed()).min(patience) } else { patience };
         let answered = timeout(wait, answer.wait_for(Option::is_some)).await;
         let reason = match answered.ok().and_then(|answer| answer.ok()?.clone()) {
-            Some(Answer::Found(addresses)) => {
+            Some(Ok(addresses)) => {
                 name.lock().is_reported = false;
                 return Ok(addresses);
             }
-            Some(Answer::Denied(reason) | Answer::Failed(reason)) => reason,
+            Some(Err(reason)) => reason,
             None => "the name server has not answered yet".to_owned(),
         };
         let mut name = name.lock();
@@ -111,10 +103,8 @@ fn look_up(
     std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
         let answer = ask(&host);
         let mut state = name.lock();
-        match &answer {
-            Answer::Found(addresses) => state.addresses.clone_from(addresses),
-            Answer::Denied(_) => state.addresses.clear(),
-            Answer::Failed(_) => {}
+        if let Ok(addresses) = &answer {
+            state.addresses.clone_from(addresses);
         }
         state.lookup = None;
         tell.send_replace(Some(answer));
@@ -123,19 +113,11 @@ fn look_up(
 }
 
 fn ask_system(host: &str) -> Answer {
-    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
-    match dns_lookup::getaddrinfo(Some(host), None, Some(hints)) {
-        Ok(found) => match Vec::from_iter(found.flatten().map(|found| found.sockaddr)) {
-            addresses if addresses.is_empty() => Answer::Denied("it has no address".to_owned()),
-            addresses => Answer::Found(addresses),
-        },
+    match (host, 0).to_socket_addrs().map(Vec::from_iter) {
+        Ok(addresses) if addresses.is_empty() => Err("it has no address".to_owned()),
+        Ok(addresses) => Ok(addresses),
         Err(error) => {
-            let text = error.to_string();
-            let reason = text.trim_start_matches("failed to lookup address information: ").to_owned();
-            match error.kind() {
-                LookupErrorKind::NoName | LookupErrorKind::NoData => Answer::Denied(reason),
-                _ => Answer::Failed(reason),
-            }
+            Err(error.to_string().trim_start_matches("failed to lookup address information: ").to_owned())
         }
     }
 }
@@ -153,18 +135,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_addresses_outlast_a_failure_but_not_a_denial() {
-        let (names, failure) = (Names(Mutex::default()), || Answer::Failed("no server".to_owned()));
+    async fn the_last_addresses_outlast_a_failure() {
+        let (names, failure) = (Names(Mutex::default()), || Err("no server".to_owned()));
         let learn = async |answer: Answer| {
             let name = names.entry("db").expect("there is room");
             let (mut told, _) = look_up(&name, "db", |_| answer).expect("a thread starts");
             told.wait_for(Option::is_some).await.expect("it answers");
         };
         for (answer, expected) in [
-            (Answer::Found(at(1)), Ok(at(1))),
-            (Answer::Found(at(2)), Ok(at(2))),
+            (failure(), Err("cannot resolve db: no server".to_owned())),
+            (Ok(at(1)), Ok(at(1))),
+            (Ok(at(2)), Ok(at(2))),
             (failure(), Ok(at(2))),
-            (Answer::Denied(String::new()), Err("cannot resolve db: no server".to_owned())),
         ] {
             learn(answer).await;
             let found = names.resolve("db", LONG, move |_| failure()).await;
@@ -181,11 +163,11 @@ mod tests {
         let error = names.resolve("db", Duration::ZERO, slow).await.expect_err("it is not known yet");
         assert!(error.to_string().contains("has not answered"), "{error}");
         let second = names.resolve("db", LONG, |_| unreachable!("one lookup is running"));
-        let (found, sent) = tokio::join!(biased; second, async { answer.send(Answer::Found(at(1))) });
+        let (found, sent) = tokio::join!(biased; second, async { answer.send(Ok(at(1))) });
         assert_eq!((found.ok(), sent.is_ok()), (Some(at(1)), true));
 
         let (_silence, silent) = mpsc::channel();
-        let never = move |_: &str| silent.recv().unwrap_or(Answer::Failed(String::new()));
+        let never = move |_: &str| silent.recv().unwrap_or(Err(String::new()));
         assert_eq!(names.resolve("db", LONG, never).await.ok(), Some(at(1)));
     }
 
