@@ -43,3 +43,4 @@ pub use invitation::{Fingerprint, Invitation, random_bytes};
 pub use nodes::{Admission, Expected, NodeTls, Peer, is_valid_for, node_name};
 pub use provider::install_provider;
 pub use stream::{Stream, starts_tls};
+pub use unsupported::explain_refused_schemes;

@@ -43,9 +43,7 @@ fn not_invited() -> Error {
 /// Says why a certificate fails that drivers accept.
 fn explained(error: Error, chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> Error {
     let Some(reason) = unsupported::explain(chain, authorities) else { return error };
-    let message = format!(
-        "{reason}. Or add tlsAllowInvalidCertificates=true, which encrypts the connection, but does not check the server"
-    );
+    let message = format!("{reason}. {}", unsupported::NO_CHECK);
     Error::Other(OtherError(Arc::new(crate::Error(message))))
 }
 
@@ -142,9 +140,11 @@ impl ServerCertVerifier for ServerCheck {
         })
     }
 
-    /// Without the last one, a server with such a key would end the handshake before it shows its certificate.
+    /// In TLS 1.2, the scheme of P-521 means SHA-512 on any curve, which the library cannot verify. So only an unchecked connection
+    /// offers it.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let supported = provider().signature_verification_algorithms.supported_schemes();
-        [supported, vec![SignatureScheme::ECDSA_NISTP521_SHA512]].concat()
+        let mut schemes = provider().signature_verification_algorithms.supported_schemes();
+        schemes.extend(matches!(self.trust, Trust::Anyone).then_some(SignatureScheme::ECDSA_NISTP521_SHA512));
+        schemes
     }
 }

@@ -1,6 +1,6 @@
 //! Explains the certificates that OpenSSL accepts, and `rustls` with `ring` does not: those of version 1, and keys on the curve P-521.
 //!
-//! Invariant: it only words a refusal. No certificate is accepted or refused because of what it finds.
+//! Invariant: it only names certificates with which no handshake can succeed.
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::oid_registry::OID_NIST_EC_P521;
@@ -10,6 +10,16 @@ const NEW_VERSION: &str = "Sign it again with extensions, which make it version 
                            -req -in REQUEST -CA ca.pem -CAkey ca.key -extfile names -days 365 -out new.pem";
 const NEW_KEY: &str = "Replace it by one with a key on P-384: openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-384 -nodes -keyout \
                        new.key -out new.csr (with -x509 for an authority)";
+
+pub(crate) const NO_CHECK: &str =
+    "Or add tlsAllowInvalidCertificates=true, which encrypts the connection, but does not check the server";
+
+/// Why a server ends the handshake of a connection that checks its certificate, and no other.
+pub fn explain_refused_schemes() -> String {
+    format!(
+        "the server's certificate has a key on the curve P-521, which PSDB cannot check. {NEW_KEY}. {NO_CHECK}"
+    )
+}
 
 /// What is unsupported in a chain, which begins with the certificate of a server or a client, or in those `authorities` that sign it.
 pub(crate) fn explain<C: AsRef<[u8]>>(chain: &[C], authorities: &[C]) -> Option<String> {

@@ -37,6 +37,9 @@ pub(crate) async fn explain(host: &HostPort, uses_tls: bool, reason: String) -> 
             "the server's certificate is from an unknown authority (UnknownIssuer). Name the authority's file with --tls-ca, or with \
              tlsCAFile in the connection string"
         }
+        (Some(Protocol::Wire), _) if reason.contains("HandshakeFailure") => {
+            return tls::explain_refused_schemes();
+        }
         (Some(Protocol::Wire), _) | (None, None) => return reason,
         (_, Some(Protocol::Wire)) if uses_tls => {
             "the server does not use TLS. Connect without the options for TLS, or start the server with --tls"
