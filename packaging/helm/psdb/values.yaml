@@ -13,8 +13,10 @@ replicas: 3
 # copies of each shard. Before you turn it off, drain and remove its node.
 witness:
   enabled: false
-  # The zone in which it must run, and the other pods must not. Default: it prefers a zone and a machine without other nodes.
+  # The zone in which it must run. Default: it prefers a zone and a machine without other nodes.
   zone: ""
+  # Keeps the other pods out of that zone. A pod whose volume is there can then no longer be scheduled.
+  exclusiveZone: true
   # Its volume keeps the writes that an absent node lacks.
   storageSize: 10Gi
   resources:

@@ -1,6 +1,6 @@
 {{/*
 The affinity and the spread of the pods. The user's own rule for zones replaces the chart's. `helm upgrade --reuse-values` from a chart
-without zoneSpread gives the rules of that chart, so that a new chart alone outdates no pod.
+without zoneSpread or witness.exclusiveZone gives the rules of that chart, so that a new chart alone outdates no pod.
 */}}
 {{- define "psdb.scheduling" }}
 {{- $key := "topology.kubernetes.io/zone" }}
@@ -35,7 +35,7 @@ topologySpreadConstraints:
 {{- $_ := set $affinity "nodeAffinity" (ternary (dict $required (dict "nodeSelectorTerms" (list $term))) $preferred $isRequired) }}
 {{- end }}
 {{- /* With a copy in the witness's zone, the loss of that zone would take two of three votes. Terms are alternatives, so each gets the rule. */}}
-{{- if and (not .isWitness) (include "psdb.witness" .) (not (and $choosesZones $isRequired)) }}
+{{- if and (not .isWitness) (include "psdb.witness" .) .Values.witness.exclusiveZone (not (and $choosesZones $isRequired)) }}
 {{- with .Values.witness.zone }}
 {{- $outside := dict "key" $key "operator" "NotIn" "values" (list .) }}
 {{- $nodes := $affinity.nodeAffinity | default dict }}
