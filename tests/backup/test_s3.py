@@ -43,7 +43,9 @@ def test_servers_that_differ_and_failures_that_last(processes, source, bucket):
         bucket.override = override
         done = backup.run("create", source)
         assert (done.returncode, done.stderr) == (0, "")
-    bucket.obeys_conditions = False
+    bucket.override = lambda request: (request.headers["If-None-Match"] or request.has_checksum) and error(501, "NotImplemented")
+    backup.fails(0, "ignores or refuses If-None-Match", "create", source)
+    bucket.override, bucket.obeys_conditions = lambda _request: None, False
     backup.fails(0, "ignores or refuses If-None-Match", "create", source)
     for status, code in ((403, "InvalidAccessKeyId"), (404, "NoSuchBucket")):
         bucket.override = lambda _request, status=status, code=code: error(status, code)

@@ -7,17 +7,25 @@ import threading
 
 import pymongo
 
-uri, language = sys.argv[1:]
+uri, language, *once = sys.argv[1:]
 db, ended = pymongo.MongoClient(uri).failover, threading.Event()
 
 
 def work(name):
     def add(collection, session=None):
         db[collection].update_one({"_id": name}, {"$inc": {"n": 1}}, session=session)
+    def transfer(session):
+        add("left", session)
+        add("right", session)
     while not ended.is_set():
-        add("single")
         with db.client.start_session() as session:
-            session.with_transaction(lambda session: (add("left", session), add("right", session)))
+            if once:
+                db.single.update_many({"_id": name}, {"$inc": {"n": 1}})
+                with session.start_transaction():
+                    transfer(session)
+            else:
+                add("single")
+                session.with_transaction(transfer)
         os.write(1, f"{name}\n".encode())
 
 

@@ -3,6 +3,8 @@
 A worker takes a connection string and a name, and has several clients. In each round, a client adds 1 to its document in `single` by a
 retryable write, and to those in `left` and `right` in a transaction. It prints its name after each round. The worker ends after the
 round in which its input ends, and with a code other than 0 at the first error.
+
+With the further argument `once`, nothing is repeated: the first write is an `updateMany`, and the transaction has one attempt.
 """
 
 import collections
@@ -36,7 +38,7 @@ def command(language, work):
 class Workers:
     """Creates the collections, and builds the programs in the folder `work`. They run during a `with`."""
 
-    def __init__(self, cluster, uri, languages, work):
+    def __init__(self, cluster, uri, languages, work, *arguments):
         self.cluster, self.languages = cluster, languages
         self.names = [f"{language} {number}" for language in languages for number in range(CLIENTS)]
         self.rounds = collections.Counter()
@@ -45,7 +47,7 @@ class Workers:
                 client.admin.command("shardCollection", f"failover.{collection}", key={"_id": "hashed"}, numInitialChunks=2)
                 client.failover[collection].insert_many([{"_id": name, "n": 0} for name in self.names], ordered=False)
         cluster.await_replicas()
-        self.commands = [[*command(language, work), uri, language] for language in languages]
+        self.commands = [[*command(language, work), uri, language, *arguments] for language in languages]
 
     def __enter__(self):
         self.processes = [subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) for words in self.commands]

@@ -5,6 +5,7 @@ mod addresses;
 mod administer;
 mod architecture;
 mod backups;
+mod blocking_calls;
 mod connecting;
 mod consent;
 mod doctor;

@@ -1,5 +1,6 @@
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
+import com.mongodb.client.TransactionBody;
 import com.mongodb.client.model.Filters;
 import com.mongodb.client.model.Updates;
 import java.util.ArrayList;
@@ -8,17 +9,25 @@ import java.util.ArrayList;
 public final class Worker {
     private static volatile boolean hasEnded;
 
-    private static void work(MongoClient client, String name) {
+    private static void work(MongoClient client, String name, boolean isOnce) {
         var db = client.getDatabase("failover");
         var own = Filters.eq(name);
         var add = Updates.inc("n", 1);
         while (!hasEnded) {
-            db.getCollection("single").updateOne(own, add);
             try (var session = client.startSession()) {
-                session.withTransaction(() -> {
+                TransactionBody<?> transfer = () -> {
                     db.getCollection("left").updateOne(session, own, add);
                     return db.getCollection("right").updateOne(session, own, add);
-                });
+                };
+                if (isOnce) {
+                    db.getCollection("single").updateMany(own, add);
+                    session.startTransaction();
+                    transfer.execute();
+                    session.commitTransaction();
+                } else {
+                    db.getCollection("single").updateOne(own, add);
+                    session.withTransaction(transfer);
+                }
             }
             System.out.println(name);
         }
@@ -29,7 +38,7 @@ public final class Worker {
             var threads = new ArrayList<Thread>();
             for (int number = 0; number < 4; number++) {
                 var name = arguments[1] + " " + number;
-                var thread = new Thread(() -> work(client, name));
+                var thread = new Thread(() -> work(client, name, arguments.length > 2));
                 thread.setUncaughtExceptionHandler((failed, error) -> {
                     error.printStackTrace();
                     System.exit(1);

@@ -207,7 +207,10 @@ impl Server {
         if self.state.is_replica_set() {
             self.host.transfer_leadership().await;
         }
-        wire::let_clients_leave(&self.state, self.stop_grace).await;
+        tokio::select! {
+            () = wire::let_clients_leave(&self.state, self.stop_grace) => {}
+            _ = self.host.faulted() => {}
+        }
     }
 
     /// Stops the node: closes its connections when their commands are done, transfers its leadership, and flushes the

@@ -11,8 +11,9 @@ use access::conversation::Conversation;
 use access::identity::Identity;
 use base::{Interrupt, InterruptReason, MonoTime, Namespace, SessionId, Stamp, UserId};
 use bytes::Bytes;
-use document::RawDoc;
+use document::{RawDoc, Value};
 use parking_lot::Mutex;
+use router::command::CursorId;
 use tokio::sync::Notify;
 
 /// The state of a client connection that other connections can access.
@@ -88,6 +89,16 @@ pub(crate) struct RunningCommand {
     pub(crate) started: MonoTime,
     /// Its stamp if an undo can choose it while it runs, with the collection that its pipeline writes to.
     pub(crate) statement: Option<(Stamp, Option<Namespace>)>,
+}
+
+impl RunningCommand {
+    /// The cursor of a `getMore`.
+    pub(crate) fn cursor(&self) -> Option<CursorId> {
+        match RawDoc::new(&self.body).iter().next()? {
+            ("getMore", Value::Int64(cursor)) => Some(CursorId(cursor)),
+            _ => None,
+        }
+    }
 }
 
 impl Client {

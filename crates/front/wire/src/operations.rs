@@ -14,7 +14,6 @@ use bson::{Binary, Bson, Document, doc};
 use catalog::AccessName;
 use document::{RawDoc, Value};
 use futures::future::BoxFuture;
-use router::command::CursorId;
 use router::{ClientOperations, ClientRequest, OpenTransaction, OperationContext, OperationId};
 
 use crate::call::Spec;
@@ -172,9 +171,7 @@ impl WireState {
             if self.clock.monotonic().since(started) >= PLANNED_FROM {
                 entry.insert(EXAMPLE, example(command.name, RawDoc::new(&command.body), &[]));
             }
-            if let Some(("getMore", Value::Int64(cursor))) = RawDoc::new(&command.body).iter().next()
-                && self.backend.cursor_watch(CursorId(cursor)).is_some()
-            {
+            if command.cursor().is_some_and(|cursor| self.backend.cursor_watch(cursor).is_some()) {
                 entry.insert("isChangeStream", true);
             }
             Some(entry)

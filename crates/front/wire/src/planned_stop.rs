@@ -15,6 +15,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use crate::clients::Client;
+use crate::command;
+use crate::metrics::LatencyKind;
 use crate::state::{Phase, WireState};
 
 /// The part of the grace period that is left for drivers whose monitors have failed.
@@ -51,9 +54,20 @@ async fn await_quiet(state: &WireState, deadline: Instant) {
 
 fn is_in_use(state: &WireState) -> bool {
     let (now, clients) = (state.clock.monotonic(), state.clients.all());
-    let has_recent_work =
-        clients.iter().any(|client| client.last_work().is_some_and(|at| now.since(at) < QUIET));
+    let has_recent_work = clients.iter().any(|client| {
+        client.last_work().is_some_and(|at| now.since(at) < QUIET) || is_working(state, client)
+    });
     // A transaction whose client has closed its connection is most likely abandoned.
     has_recent_work
         || state.backend.open_transactions().iter().any(|open| state.clients.get(open.connection).is_some())
+}
+
+/// Whether the client runs a read or a write. A change stream never ends, and resumes on another node.
+fn is_working(state: &WireState, client: &Client) -> bool {
+    let Some((name, cursor)) = client.running.lock().command.as_ref().map(|own| (own.name, own.cursor()))
+    else {
+        return false;
+    };
+    command::find(name).is_some_and(|spec| matches!(spec.latency, LatencyKind::Read | LatencyKind::Write))
+        && cursor.is_none_or(|cursor| state.backend.cursor_watch(cursor).is_none())
 }

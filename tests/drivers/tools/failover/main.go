@@ -15,22 +15,36 @@ import (
 	"go.mongodb.org/mongo-driver/mongo/options"
 )
 
-func round(client *mongo.Client, name string) error {
+func round(client *mongo.Client, name string, isOnce bool) error {
 	add := func(ctx context.Context, collection string) error {
 		_, err := client.Database("failover").Collection(collection).UpdateByID(ctx, name, bson.M{"$inc": bson.M{"n": 1}})
 		return err
 	}
-	if err := add(context.Background(), "single"); err != nil {
-		return err
+	transfer := func(ctx mongo.SessionContext) (any, error) {
+		if err := add(ctx, "left"); err != nil {
+			return nil, err
+		}
+		return nil, add(ctx, "right")
 	}
 	return client.UseSession(context.Background(), func(session mongo.SessionContext) error {
-		_, err := session.WithTransaction(session, func(ctx mongo.SessionContext) (any, error) {
-			if err := add(ctx, "left"); err != nil {
-				return nil, err
+		if !isOnce {
+			if err := add(context.Background(), "single"); err != nil {
+				return err
 			}
-			return nil, add(ctx, "right")
-		})
-		return err
+			_, err := session.WithTransaction(session, transfer)
+			return err
+		}
+		single := client.Database("failover").Collection("single")
+		if _, err := single.UpdateMany(context.Background(), bson.M{"_id": name}, bson.M{"$inc": bson.M{"n": 1}}); err != nil {
+			return err
+		}
+		if err := session.StartTransaction(); err != nil {
+			return err
+		}
+		if _, err := transfer(session); err != nil {
+			return err
+		}
+		return session.CommitTransaction(session)
 	})
 }
 
@@ -47,7 +61,7 @@ func main() {
 		go func() {
 			defer clients.Done()
 			for !hasEnded.Load() {
-				if err := round(client, name); err != nil {
+				if err := round(client, name, len(os.Args) > 3); err != nil {
 					log.Fatal(err)
 				}
 				fmt.Println(name)

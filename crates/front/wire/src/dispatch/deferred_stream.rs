@@ -49,7 +49,7 @@ pub(super) fn is_continued(call: &Call<'_>) -> bool {
 /// Delays that `getMore`, which then fails with `CursorNotFound` (43). That error leaves the driver's other connections alone.
 /// Behind a load balancer only a new connection reaches another node, so there the `getMore` waits for its dismissal.
 pub(super) async fn pause(call: &Call<'_>) -> Result<()> {
-    while call.state.impairment().is_some() && !call.state.is_stopping() {
+    while call.state.impairment().is_some() && call.state.phase() < crate::state::Phase::Closing {
         tokio::time::sleep(PAUSE).await;
         call.context.interrupt.check()?;
         if !call.client.is_load_balanced() {
