@@ -430,7 +430,7 @@ def hung(output: Output) -> Table:
 
 @measured_by(
     "hung --program {psdb} --workarounds --only frozen unplugged cut-off disk",
-    prepared=f"{TWELVE_SHARDS} The drivers have the recommended options and the code above.",
+    prepared=f"{TWELVE_SHARDS} The drivers have the recommended options and workarounds.",
     fits_in_memory=TINY,
     minutes=7,
 )
