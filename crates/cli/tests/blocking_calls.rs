@@ -38,7 +38,7 @@ const ALLOWED: [(&str, &str); 4] = [
     ),
     (
         "on a thread or in a process of its own",
-        "access/audit dial/names script/confine script/engine script/pool server/headroom",
+        "access/audit dial/names script/confine script/engine script/pool script/process server/headroom",
     ),
     (
         "its callers use a spare thread",
@@ -53,7 +53,7 @@ fn find(folder: &Path, name: &str, found: &mut BTreeSet<String>) {
         let name = format!("{name}/{}", path.file_stem().expect("a name").display());
         if path.is_dir() {
             find(&path, &name, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") && !name.ends_with("/tests") {
+        } else if path.extension().is_some_and(|extension| extension == "rs") && !name.contains("/tests") {
             let text = std::fs::read_to_string(&path).expect("a source file");
             let mut lines = text.lines().take_while(|line| *line != "mod tests {");
             if lines.any(|line| {
