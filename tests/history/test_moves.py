@@ -501,3 +501,10 @@ def test_the_undo_of_a_later_copy_withholds_nothing(db, other):
     steps += [lambda db: db.a.insert_one(db.a.find_one(0) | {"_id": 9}), lambda db: db.a.delete_one({"_id": 0})]
     choices = [chosen(db, step) for step in steps]
     assert ([undo(db.client, 1, **choice)["outcome"] for choice in reversed(choices)], contents(db)) == (["all"] * 3, before)
+
+
+def test_a_copy_that_was_undone_between_the_statements_withholds_nothing(db, other):
+    before, statements = contents(db), [update(db, 0, {"$inc": {"price": 100}})]
+    assert undo(db.client, [update(other, 1, {"$set": {"price": 102.5}}, "b")])["outcome"] == "all"
+    statements.append(update(db, 1, {"$inc": {"price": 200}}))
+    assert (undo(db.client, statements)["outcome"], contents(db)) == ("all", before)

@@ -120,6 +120,8 @@ struct Search {
     newer: Written,
     /// How many documents have got each value from the chosen statements.
     copies: BTreeMap<Scalar, usize>,
+    /// Where other statements have written these values afterwards. Their undo removes no source.
+    derived: BTreeSet<(Place, Scalar)>,
     lost: BTreeMap<Place, BTreeMap<Scalar, Loss>>,
     lost_count: usize,
     lost_path_bytes: usize,
@@ -189,12 +191,12 @@ impl History {
             && let Some(events) = reader.next(cx).await?
         {
             events.iter().for_each(|past| search.add(chooser, vicinity, past));
-            let Search { written, newer, copies, lost_count, lost_path_bytes, .. } = &search;
+            let Search { written, newer, copies, derived, lost_count, lost_path_bytes, .. } = &search;
             memory.set(
                 written.bytes
                     + newer.bytes
                     + lost_path_bytes
-                    + REMEMBERED_BYTES * (copies.len() + lost_count),
+                    + REMEMBERED_BYTES * (copies.len() + derived.len() + lost_count),
             )?;
         }
         let known = search
@@ -292,11 +294,14 @@ impl Search {
                 }
                 self.lose_again((place, scalar), path, is_foreign_overwrite);
                 let Some(loss) = loss.as_ref().filter(|_| is_removal || !scalar.is_common) else { continue };
-                if loss.weight > Weight::IfCopied
-                    || logged.position.time < vicinity.last
-                        && (loss.weight > Weight::IfText || !scalar.is_number)
-                    || self.is_copied(vicinity, (place, scalar), loss)
-                {
+                let is_copied = || self.is_copied(vicinity, (place, scalar), loss);
+                let may_be_copied_later = logged.position.time < vicinity.last
+                    && (loss.weight > Weight::IfText || !scalar.is_number);
+                let may_count = match is_undo(past) {
+                    true => is_copied() && !self.derived.contains(&(place, scalar)),
+                    false => loss.weight > Weight::IfCopied || may_be_copied_later || is_copied(),
+                };
+                if may_count {
                     self.add_loss((place, scalar), loss);
                 }
             }
@@ -312,6 +317,9 @@ impl Search {
             && !is_old
             && vicinity.weight(past, true).is_some();
         for (path, scalar, count) in gains() {
+            if !is_undo(past) && self.copies.contains_key(&scalar) && self.derived.len() < REMEMBERED_MAX {
+                self.derived.insert((place, scalar));
+            }
             // In another field, an equal value is a coincidence.
             let lost = self.lost.get_mut(&place).and_then(|all| all.get_mut(&scalar));
             let returned = lost.filter(|loss| {
