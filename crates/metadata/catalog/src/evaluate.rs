@@ -113,7 +113,6 @@ impl Catalog {
             | Command::RemoveNode { .. }
             | Command::MarkDead { .. }
             | Command::MarkAlive { .. }
-            | Command::MarkSilent { .. }
             | Command::MarkSpace { .. }
             | Command::MarkSlow { .. }
             | Command::WeighNodes { .. }
