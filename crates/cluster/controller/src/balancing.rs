@@ -526,7 +526,7 @@ impl Balancer {
         mean
     }
 
-    /// Marks nodes as dead that have not answered for too long, and as alive if they answer again.
+    /// Marks nodes that do not answer as silent, and later as dead. Takes both back if they answer again.
     async fn note_silent(&self, catalog: &Catalog, loads: &Loads) -> Result<()> {
         let now = self.cluster.clock.monotonic();
         let limit = Duration::from_secs(u64::from(catalog.cluster().balancer.node_dead_after_s));
@@ -536,6 +536,16 @@ impl Balancer {
             memory.silent.retain(|node, _| !loads.contains_key(node));
             for node in catalog.nodes().filter(|node| node.is_member()) {
                 let is_silent = !loads.contains_key(&node.id);
+                // A node that is only busy still has its connection.
+                let is_cut_off = || {
+                    self.cluster.peers.outage(node.id).is_some_and(|outage| outage.duration >= LOOK_INTERVAL)
+                };
+                if is_silent != node.is_silent
+                    && (!is_silent || is_cut_off())
+                    && catalog.has(Feature::SilentNodes)
+                {
+                    commands.push(Command::MarkSilent { node: node.id, is_silent });
+                }
                 if !is_silent && node.dead {
                     commands.push(Command::MarkAlive { node: node.id });
                 } else if is_silent {

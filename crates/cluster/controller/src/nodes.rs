@@ -91,6 +91,13 @@ impl Nodes {
     /// Stores this node's facts in the catalog, if they have changed. A node that was started without a name keeps the one it has.
     pub async fn renew_node(&self, facts: NodeFacts) -> Result<()> {
         let catalog = self.cluster.catalog.now().await?;
+        if catalog.node(self.cluster.node).is_some_and(|node| node.is_silent) {
+            // The catalog's leader would notice it only at its next look.
+            self.cluster
+                .catalog
+                .change(Command::MarkSilent { node: self.cluster.node, is_silent: false })
+                .await?;
+        }
         let known = catalog.node(self.cluster.node).map(|node| node.facts.clone());
         let mut facts = facts.at_version(catalog.cluster().version);
         if let Some(known) = known.as_ref().filter(|known| known.is_named() && !facts.is_named()) {

@@ -194,6 +194,8 @@ pub enum Feature {
     PagedHandovers,
     /// The history has the deletes that have found no document.
     MissedDeletes,
+    /// The catalog knows which nodes do not answer, before they count as dead.
+    SilentNodes,
 }
 
 impl Feature {
@@ -267,7 +269,7 @@ impl Feature {
             | Feature::RetriesAcrossRenames
             | Feature::MigrationTargets
             | Feature::ClusterProtection => 27,
-            Feature::PagedHandovers | Feature::MissedDeletes => 28,
+            Feature::PagedHandovers | Feature::MissedDeletes | Feature::SilentNodes => 28,
         })
     }
 }

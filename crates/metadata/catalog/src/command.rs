@@ -157,6 +157,13 @@ pub enum Command {
         /// The node.
         node: NodeId,
     },
+    /// Records whether a node has stopped answering. Fails with `NodeNotFound` when it is not in the cluster. Since the cluster's version 28.
+    MarkSilent {
+        /// The node.
+        node: NodeId,
+        /// Whether the catalog's leader has no connection to it.
+        is_silent: bool,
+    },
     /// Records whether a node lacks disk space. Fails with `NodeNotFound` when it is not in the cluster.
     MarkSpace {
         /// The node.

@@ -113,6 +113,7 @@ impl Catalog {
             | Command::RemoveNode { .. }
             | Command::MarkDead { .. }
             | Command::MarkAlive { .. }
+            | Command::MarkSilent { .. }
             | Command::MarkSpace { .. }
             | Command::MarkSlow { .. }
             | Command::WeighNodes { .. }

@@ -88,6 +88,13 @@ pub struct GroupWanted<'a> {
     pub quorum: &'a QuorumFloor,
 }
 
+impl GroupWanted<'_> {
+    /// How many replicas must have the data. Every node has one of the catalog, so no step waits for those beyond its voters.
+    fn needed(&self) -> usize {
+        self.placed.len().min(self.voters_max)
+    }
+}
+
 /// The current state of a group, as known to its leader.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupNow<'a> {
@@ -208,8 +215,6 @@ struct Members {
     unplaced: Vec<ReplicaId>,
     /// Number of learners that are not placed but have the group's data.
     unplaced_with_data: usize,
-    /// Number of placed replicas that do not have the data yet.
-    lacking: usize,
 }
 
 impl Members {
@@ -236,7 +241,6 @@ impl Members {
         ready.retain(|(replica, _)| has_data(replica));
         let unplaced = others(now.learners);
         Members {
-            lacking: wanted.placed.len() - staying.len() - ready.len(),
             unplaced_with_data: unplaced.iter().filter(|replica| has_data(replica)).count(),
             outgoing: others(now.voters),
             staying,
@@ -245,11 +249,11 @@ impl Members {
         }
     }
 
-    /// The number of replicas that can leave while at least as many with the data remain as are placed.
+    /// The number of replicas that can leave while at least as many with the data remain as are needed.
     fn spare(&self, wanted: &GroupWanted<'_>) -> usize {
         let unplaced_with_data =
             self.staying.len() + self.ready.len() + self.outgoing.len() + self.unplaced_with_data;
-        unplaced_with_data.saturating_sub(wanted.placed.len())
+        unplaced_with_data.saturating_sub(wanted.needed())
     }
 }
 
@@ -266,7 +270,8 @@ impl Votes {
     /// The change that brings the group closest to the wanted state, using the replicas that have caught up.
     fn chosen(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Votes {
         let members = Members::sorted(wanted, now);
-        let count = voters_among(wanted.placed.len().min(wanted.voters_max));
+        let count = voters_among(wanted.needed());
+        let has_enough_data = members.staying.len() + members.ready.len() >= wanted.needed();
         let is_fit = |(_, node): &&(ReplicaId, NodeId)| !wanted.unfit.contains(node);
         let fit = members.staying.iter().filter(is_fit).count().min(count);
         let stand_ins = members.ready.iter().filter(is_fit).count().min(count - fit);
@@ -284,7 +289,7 @@ impl Votes {
         }
         let demote = members.staying.into_iter().skip(kept).collect();
         let mut remove = outgoing;
-        if members.lacking == 0 {
+        if has_enough_data {
             remove.extend(members.unplaced);
         }
         Votes { promote, demote, remove, is_complete }
@@ -420,6 +425,12 @@ mod tests {
                 caught_up: &caught_up,
             },
         )
+    }
+
+    #[test]
+    fn a_learner_leaves_the_catalog_while_another_one_is_down() {
+        let step = |shard| step(shard, &[1, 2, 3, 5], &[1, 2, 3], &[4, 5], &[4]);
+        assert_eq!([step(CATALOG_SHARD), step(SHARD)], [Some(Step::Remove(ReplicaId(4))), None]);
     }
 
     fn replace(promote: &[u64], demote: &[u64], remove: &[u64]) -> Option<Step> {

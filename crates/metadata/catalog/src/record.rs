@@ -74,6 +74,9 @@ pub struct NodeRecord {
     /// Whether the catalog's leader has marked it as dead, so that its replicas are rebuilt on other nodes.
     #[serde(default, skip_serializing_if = "is_false")]
     pub dead: bool,
+    /// Whether it has not answered for some seconds. It keeps its replicas, but gets new ones only if no other node can.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_silent: bool,
     /// Whether its disk has no room for background work. It then gets new replicas only if no other node can.
     #[serde(default, skip_serializing_if = "is_false")]
     pub lacks_space: bool,
@@ -117,6 +120,7 @@ impl NodeRecord {
             state: NodeState::InUse,
             drain_total: 0,
             dead: false,
+            is_silent: false,
             lacks_space: false,
             slow: None,
             weight_percent: usual_weight(),

@@ -111,7 +111,15 @@ fn spread(
             let crowding = localities.get(&node.id).map(|own| own.crowding(others));
             let is_away = home.is_some_and(|site| 2 * chosen.len() < count && !site.contains(&node.id));
             let role = (is_for_witness && !node.facts.witness, !node.facts.storage, !node.facts.witness);
-            (has_witness && node.facts.witness, is_away, crowding, role, !voters.contains(&node.id), node.id)
+            (
+                has_witness && node.facts.witness,
+                is_away,
+                crowding,
+                role,
+                !voters.contains(&node.id),
+                node.is_silent,
+                node.id,
+            )
         };
         let Some((at, _)) = nodes.iter().enumerate().min_by_key(|(_, node)| rank(node)) else { break };
         chosen.push(nodes.swap_remove(at).id);

@@ -110,8 +110,10 @@ impl<'c> WitnessRule<'c> {
         if usable.is_some_and(|node| node.may_witness() && !node.dead) || now.is_none() && !self.is_wanted {
             return now;
         }
-        let best =
-            self.choices(copies).min_by_key(|(misfit, node)| (*misfit, count_on(counts, *node), *node));
+        let is_silent = |node: NodeId| self.catalog.node(node).is_some_and(|node| node.is_silent);
+        let best = self.choices(copies).min_by_key(|(misfit, node)| {
+            (misfit.is_dead, is_silent(*node), *misfit, count_on(counts, *node), *node)
+        });
         let (misfit, best) = best?;
         // A dead node is no better than another dead one, and worse than a draining one.
         let stays = misfit.is_dead && usable.is_some_and(|node| node.may_witness() || !node.dead);

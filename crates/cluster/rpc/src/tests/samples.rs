@@ -469,6 +469,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         facts: facts(),
     })));
     let of_nodes = [
+        catalog::Command::MarkSilent { node: base::NodeId(2), is_silent: true },
         catalog::Command::MarkSpace { node: base::NodeId(2), lacks_space: true },
         catalog::Command::MarkSlow {
             node: base::NodeId(2),

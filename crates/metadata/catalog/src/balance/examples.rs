@@ -166,6 +166,18 @@ fn a_move_can_be_cancelled_after_its_target_has_changed_but_not_back_to_a_draini
 }
 
 #[test]
+fn new_shards_avoid_a_silent_node_while_enough_others_answer() {
+    let mut cluster = Cluster::new(3, &[Some("a"), Some("a"), Some("b"), Some("c")]);
+    for (silent, expected) in [(4, true), (3, false)] {
+        cluster.run(&Command::MarkSilent { node: NodeId(silent), is_silent: true });
+        for shard in for_new_shards(&cluster.catalog, &Default::default(), 8) {
+            assert!(shard.len() == 3 && shard[0].get() < silent, "{shard:?}");
+            assert_eq!(shard.iter().all(|node| node.get() < silent), expected, "{shard:?}");
+        }
+    }
+}
+
+#[test]
 fn replicas_in_the_same_zone_are_separated_and_new_ones_get_different_zones() {
     let zones = [Some("a"), Some("a"), Some("b"), Some("b"), Some("c")];
     let mut cluster = Cluster::new(3, &zones).with_shards(&[nodes(&[1, 2, 3])]);

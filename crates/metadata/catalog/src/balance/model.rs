@@ -570,7 +570,7 @@ impl NodeLoad<'_> {
     }
 
     /// What speaks against a replica of a new shard on the node, the gravest first.
-    fn handicap(&self) -> [bool; 3] {
-        [self.record.dead, self.is_draining(), self.record.lacks_space]
+    fn handicap(&self) -> [bool; 4] {
+        [self.record.dead, self.is_draining(), self.record.lacks_space, self.record.is_silent]
     }
 }

@@ -30,6 +30,9 @@ pub(super) fn evaluate_nodes(catalog: &Catalog, batch: &mut KvBatch, command: &C
         Command::RemoveNode { node, keeps_quorums } => remove_node(catalog, batch, *node, *keeps_quorums)?,
         Command::MarkDead { node } => change_node(catalog, batch, *node, |node| node.dead = true)?,
         Command::MarkAlive { node } => change_node(catalog, batch, *node, |node| node.dead = false)?,
+        Command::MarkSilent { node, is_silent } => {
+            change_node(catalog, batch, *node, |node| node.is_silent = *is_silent)?
+        }
         Command::MarkSpace { node, lacks_space } => {
             change_node(catalog, batch, *node, |node| node.lacks_space = *lacks_space)?
         }

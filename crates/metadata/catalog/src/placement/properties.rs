@@ -158,7 +158,13 @@ impl Group {
         let Some(step) = self.next() else { return false };
         self.take(step.clone());
         let said = format!("{step:?}: {before:?}");
-        assert!(self.copies() >= before.copies().min(self.placed.len()), "{said}");
+        // Every node has a replica of the catalog, so only as many as vote are needed.
+        let needed = if self.shard == CATALOG_SHARD {
+            voters_max(&Catalog::default(), self.shard)
+        } else {
+            usize::MAX
+        };
+        assert!(self.copies() >= before.copies().min(self.placed.len()).min(needed), "{said}");
         let wanted = voters_wanted(self.shard, self.placed.len());
         assert!(self.voters.len() >= before.voters.len().min(wanted), "{said}");
         // A leader that must leave still has to transfer its role.
