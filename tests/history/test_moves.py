@@ -384,9 +384,10 @@ def update(db, key, change, name="a"):
     return last(db[name], key)
 
 
-def test_a_copy_stays_if_its_original_has_grown_before_it_was_overwritten(db, other):
+@pytest.mark.parametrize("added", ["more", "t1"])
+def test_a_copy_stays_if_its_original_has_grown_before_it_was_overwritten(db, other, added):
     copy = update(db, 1, [{"$set": {"saved": "$tags"}}])
-    update(other, 1, {"$push": {"tags": "more"}})
+    update(other, 1, {"$push": {"tags": added}})
     update(other, 1, {"$set": {"tags": ["reset"]}})
     assert (undo(db.client, [copy])["outcome"], db.a.find_one(1)["saved"]) == ("nothing", ["t1"])
 
@@ -408,21 +409,48 @@ def test_an_equal_value_in_another_field_does_not_replace_a_missing_source(db, o
     assert (undo(db.client, [computed])["outcome"], db.b.distinct("cents")) == ("nothing", [350])
 
 
-def test_a_copy_stays_if_an_undo_has_removed_its_source(db, other):
-    db.b.insert_one({"_id": 1})
-    there = update(db, 1, {"$set": {"price": 3.5}}, "b")
+@pytest.mark.parametrize("value", [3.5, 350], ids=["copied", "computed"])
+def test_a_move_there_and_back_is_not_undone_at_both_ends(db, other, value):
+    there = update(db, 1, {"$set": {"kept": value}}, "b")
     update(db, 1, {"$unset": {"price": 1}})
     back = update(other, 1, {"$set": {"price": 3.5}})
-    assert [undo(db.client, [statement])["outcome"] for statement in (there, back)] == ["all", "nothing"]
-    assert db.a.find_one(1)["price"] == 3.5
+    assert [undo(db.client, [statement])["outcome"] for statement in (there, back)] == ["nothing", "all"]
+    assert db.b.distinct("kept") == [value]
 
 
-@pytest.mark.parametrize("by_undo", [False, True])
-def test_the_undo_of_an_undo_keeps_a_value_whose_copy_is_gone(db, other, by_undo):
-    copy = update(db, 1, {"$set": {"price": 3.5}}, "b")
+@pytest.mark.parametrize(("name", "value", "by_undo"), [("b", 3.5, False), ("a", 3.5, False), ("b", 3.5, True), ("a", 3.5, True), ("b", 350, True)])
+def test_the_undo_of_an_undo_keeps_a_value_whose_copy_is_gone(db, other, name, value, by_undo):
+    copy = update(db, 1, {"$set": {"kept": value}}, name)
     restored = undo(db.client, [update(db, 1, {"$unset": {"price": 1}})])["undo"]
-    assert undo(db.client, [copy])["removed"] if by_undo else other.b.delete_one({"_id": 1}).deleted_count
+    assert undo(db.client, [copy])["outcome"] == "all" if by_undo else update(other, 1, {"$unset": {"kept": 1}}, name)
     assert (undo(db.client, [restored])["outcome"], db.a.find_one(1)["price"]) == ("nothing", 3.5)
+
+
+def test_the_undo_of_an_undo_keeps_a_collection_whose_copy_is_gone(db):
+    before, copy, drop = contents(db), chosen(db, lambda db: db.a.aggregate([{"$out": "b"}])), chosen(db, lambda db: db.a.drop())
+    restored = undo(db.client, 1, **drop)["undo"]
+    assert [undo(db.client, 1, **copy)["outcome"], undo(db.client, [restored])["outcome"]] == ["all", "nothing"]
+    assert contents(db) == before
+
+
+@pytest.mark.parametrize("write", [{"$set": {"iban": "DE89"}}, {"$push": {"iban": "DE89"}}])
+@pytest.mark.parametrize("loss", [{"$unset": {"iban": 1}}, {"$set": {"iban": "redacted"}}])
+def test_a_value_from_between_two_chosen_statements_is_an_original(db, other, write, loss):
+    def migrate(db):
+        db.a.update_many({}, {"$set": {"version": 2}})
+        update(other, 1, write)
+        db.a.update_many({}, [{"$set": {"account": "$iban"}}])
+
+    choice = chosen(db, migrate)
+    update(other, 1, loss)
+    assert undo(db.client, 1, application=application(db.client), **choice)["withheld"] and "DE89" in str(contents(db))
+
+
+def test_the_return_of_one_of_two_equal_values_leaves_the_other_missing(db):
+    update(db, 1, {"$set": {"rating": 3.5}})
+    computed, first = update(db, 1, {"$set": {"cents": 350}}, "b"), update(db, 1, {"$unset": {"rating": 1}})
+    update(db, 1, {"$unset": {"price": 1}})
+    assert [undo(db.client, [statement])["outcome"] for statement in (first, computed)] == ["all", "nothing"]
 
 
 def test_many_copies_of_a_text_stay_if_its_original_is_overwritten(db, other):

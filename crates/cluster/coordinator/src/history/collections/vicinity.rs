@@ -9,7 +9,7 @@ use cluster::command::Scope;
 use futures::FutureExt;
 
 use super::Arrangement;
-use super::journal::{Alteration, Journal};
+use super::journal::{Alteration, Entry, Journal};
 use super::trace::traces;
 use crate::history::documents::{Missing, Vicinity};
 use crate::history::survey::Survey;
@@ -79,7 +79,16 @@ impl Arrangement<'_> {
             self.journal.entries.iter().flat_map(|entry| &entry.moves).filter(|moved| moved.is_chosen);
         let made_or_dropped =
             BTreeSet::from_iter(chosen.filter(|moved| moved.names().count() < 2).map(|moved| moved.object));
-        for entry in journal.entries.iter().filter(|entry| entry.time >= vicinity.since && !entry.is_undo()) {
+        // Only a chosen undo can have made another undo's removal possible.
+        let counts = |entry: &&Entry| match entry.stamp.as_ref().filter(|_| entry.is_undo()) {
+            Some(stamp) => {
+                vicinity.authors.is_empty()
+                    && !vicinity.is_own_run(stamp)
+                    && !self.chooser.has_statement(stamp, entry.time)
+            }
+            None => !entry.is_undo(),
+        };
+        for entry in journal.entries.iter().filter(|entry| entry.time >= vicinity.since).filter(counts) {
             let (is_own, is_later) =
                 (vicinity.has_author(entry.stamp.as_ref()), entry.time >= vicinity.first);
             let dropped = entry.moves.iter().filter(|moved| {

@@ -12,7 +12,7 @@ use document::edit::EditKind;
 use super::entry::{Act, Reads, Role, UnitId, Write};
 use super::paths::{self, inside, overlapping, overlaps};
 use super::rulings::{Findings, Refusal, Rulings};
-use super::values::{Balance, Scalar};
+use super::values::{Balance, Scalar, Slot, by_slot};
 use crate::history::report::{Conflict, REWRITTEN, TRANSACTION, WITHHELD};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
@@ -35,7 +35,7 @@ struct Part<'w> {
     fate: Fate,
     /// Whether it stays with the other acts of a write that has moved a value.
     is_tied: bool,
-    /// Whether it has overwritten only what earlier acts had written to its field.
+    /// Whether it has overwritten only what the chosen writes, or later ones, had written to its field.
     lacks_original: bool,
 }
 
@@ -119,18 +119,25 @@ impl<'w> Judgement<'w> {
         }
     }
 
-    /// A new field has no original. An append leaves the original in place, for the next write to overwrite.
+    /// An original is any value that a chosen write may have read, and that no chosen write has made.
     fn find_originals(&mut self) {
-        let mut fields = BTreeMap::<_, (bool, BTreeSet<Scalar>)>::new();
-        for part in self.parts.iter_mut().rev().filter(|part| part.act.edit().is_some()) {
-            let (own, path) = (Balance::of([part.act]), part.act.path());
-            part.lacks_original = fields.get(&path).is_some_and(|(is_new, written)| {
-                *is_new
-                    || !Balance::is_removal(part.act) && own.lost().all(|scalar| written.contains(&scalar))
-            });
-            let (is_new, written) = fields.entry(path).or_default();
-            *is_new |= matches!(part.act.kind(), Some(EditKind::Added(_)));
-            written.extend(own.gained());
+        let last_chosen = self.parts.iter().position(|part| part.write.is_chosen()).unwrap_or(0);
+        let (mut written, mut is_new) = (BTreeMap::<Slot, i64>::new(), BTreeMap::new());
+        for (at, part) in
+            self.parts.iter_mut().enumerate().rev().filter(|(_, part)| part.act.edit().is_some())
+        {
+            let makes_originals = !part.write.is_chosen() && at > last_chosen;
+            let mut loses_original = false;
+            for (slot, (_, difference)) in by_slot(part.act, 0) {
+                let count = written.entry(slot).or_default();
+                loses_original |= *count + difference < 0;
+                *count = (*count + if makes_originals { difference.min(0) } else { difference }).max(0);
+            }
+            // That a field is unset counts even if its original had been overwritten before.
+            let is_new =
+                is_new.entry(part.act.path()).or_insert(matches!(part.act.kind(), Some(EditKind::Added(_))));
+            *is_new &= !makes_originals;
+            part.lacks_original = !loses_original && (*is_new || !Balance::is_removal(part.act));
         }
     }
 

@@ -15,7 +15,6 @@ mod forecast;
 mod pages;
 
 mod stranded;
-mod written;
 mod removals;
 mod rulings;
 mod goal;

@@ -1,7 +1,8 @@
 //! Finds the data that the chosen statements may have read, and that others have destroyed (`docs/decisions/144-an-undo-destroys-nothing.md`).
 //!
 //! The history does not say what a statement has read. So any such loss may be the other half of a move, and what the statements have
-//! written may be the last copy. A loss does not count if its values are back in their fields, or were written by the statements or after them.
+//! written may be the last copy. A loss does not count while it is undone, or if the value was written by the statements or after them.
+//! A client that writes an equal value again does not end a loss: that may be a coincidence, and can be undone itself.
 //!
 //! Always holds: it changes nothing, and its memory is bounded. What it has no room for counts as missing.
 
@@ -14,11 +15,18 @@ use query::change_log::{Change, HistoryRead, Selection};
 
 use super::entry::Act;
 use super::stranded::{COPIES_MAX, Stranded};
-use super::values::{Balance, Scalar};
-use super::written::{Place, REMEMBERED_BYTES, REMEMBERED_MAX, Written};
+use super::values::{Balance, Scalar, Slot, by_slot};
 use crate::changes::{PastEvent, Watched};
 use crate::history::History;
 use crate::history::survey::{Chooser, undo_of};
+
+/// Most losses, and most copied values, that a search remembers.
+const REMEMBERED_MAX: usize = 200_000;
+/// About the memory of each.
+const REMEMBERED_BYTES: usize = 160;
+/// The same for the slots that were written.
+const WRITTEN_MAX: usize = 1_000_000;
+const WRITTEN_BYTES: usize = 32;
 
 /// Where and when a loss is near the chosen statements.
 pub(in crate::history) struct Vicinity {
@@ -56,6 +64,11 @@ impl Vicinity {
         self.databases.contains(&collection.namespace.database)
     }
 
+    /// Whether it is an earlier run of this undo, or the undo of that. A second run must find what the first has found.
+    pub(in crate::history) fn is_own_run(&self, stamp: &Stamp) -> bool {
+        [self.undo, undo_of(self.undo)].contains(&stamp.statement)
+    }
+
     pub(in crate::history) fn has_author(&self, stamp: Option<&Stamp>) -> bool {
         stamp.is_some_and(|Stamp { author, .. }| {
             self.authors.iter().any(|(user, name)| user == author.user() && name == author.application())
@@ -73,9 +86,11 @@ impl Vicinity {
         let deletes_beside = logged.event.change == Change::Delete && self.has_database(collection);
         match () {
             () if self.leaving.contains(&collection.id) => None,
-            // An undo computes nothing, and others may have relied on the values that it has brought back.
+            // Other undos and clients may have relied on what a chosen undo has brought back.
+            () if self.authors.is_empty() && is_undo(past) => is_later.then_some(Weight::Own),
             () if self.authors.is_empty() => is_later.then_some(Weight::IfCopied),
-            () if is_undo(past) => (is_later && self.may_copy).then_some(Weight::IfCopied),
+            // It has withheld whatever was a last copy.
+            () if is_undo(past) => None,
             () if is_own && is_removal => Some(Weight::Own),
             () if !self.may_copy => (is_later && deletes_beside).then_some(Weight::IfText),
             () if !is_later => (is_own || deletes_beside).then_some(Weight::IfText),
@@ -102,14 +117,44 @@ impl Missing {
     }
 }
 
+/// A collection, and the hash of an `_id`.
+type Place = (CollectionId, u64);
+
 #[derive(Clone)]
 struct Loss {
     collection: Arc<Watched>,
+    place: Place,
     statement: Option<StatementId>,
-    path: Arc<str>,
     weight: Weight,
     is_removal: bool,
-    is_back: bool,
+}
+
+/// The loss of a value in one slot.
+struct Lost {
+    loss: Loss,
+    scalar: Scalar,
+    /// How often it is missing there. 0 while the loss is undone.
+    count: u64,
+}
+
+/// How often each slot was filled. That excuses so many losses.
+#[derive(Default)]
+struct Written(BTreeMap<Slot, u64>);
+
+impl Written {
+    fn add(&mut self, slot: Slot, count: u64) {
+        if self.0.len() < WRITTEN_MAX {
+            *self.0.entry(slot).or_default() += count;
+        }
+    }
+
+    /// Returns how many of so many losses are not excused.
+    fn take(&mut self, slot: Slot, count: u64) -> u64 {
+        let Some(written) = self.0.get_mut(&slot) else { return count };
+        let taken = count.min(*written);
+        *written -= taken;
+        count - taken
+    }
 }
 
 #[derive(Default)]
@@ -118,13 +163,9 @@ struct Search {
     written: Written,
     /// By other statements after the last chosen write.
     newer: Written,
-    /// How many documents have got each value from the chosen statements.
-    copies: BTreeMap<Scalar, usize>,
-    /// Where other statements have written these values afterwards. Their undo removes no source.
-    derived: BTreeSet<(Place, Scalar)>,
-    lost: BTreeMap<Place, BTreeMap<Scalar, Loss>>,
-    lost_count: usize,
-    lost_path_bytes: usize,
+    /// How many documents have got each value from the chosen statements, and the first of them.
+    copies: BTreeMap<Scalar, (usize, Place)>,
+    lost: BTreeMap<Slot, Lost>,
     /// The heaviest loss whose values are not known.
     unknown: Option<Loss>,
 }
@@ -191,23 +232,19 @@ impl History {
             && let Some(events) = reader.next(cx).await?
         {
             events.iter().for_each(|past| search.add(chooser, vicinity, past));
-            let Search { written, newer, copies, derived, lost_count, lost_path_bytes, .. } = &search;
+            let Search { written, newer, copies, lost, .. } = &search;
             memory.set(
-                written.bytes
-                    + newer.bytes
-                    + lost_path_bytes
-                    + REMEMBERED_BYTES * (copies.len() + derived.len() + lost_count),
+                WRITTEN_BYTES * (written.0.len() + newer.0.len())
+                    + REMEMBERED_BYTES * (copies.len() + lost.len()),
             )?;
         }
-        let known = search
-            .lost
-            .iter()
-            .flat_map(|(place, all)| all.iter().map(move |(scalar, loss)| (Some((*place, *scalar)), loss)));
+        let known =
+            search.lost.values().filter(|lost| lost.count > 0).map(|lost| (Some(lost.scalar), &lost.loss));
         for (value, loss) in search.unknown.iter().map(|loss| (None, loss)).chain(known) {
             // The conflicts must not tell the values of a collection that the client may not see.
             let value = value.filter(|_| chooser.sight.may_see(&loss.collection.namespace));
-            let is_copied = value.is_some_and(|value| search.is_copied(vicinity, value, loss));
-            if loss.is_back || loss.weight < Weight::Source && !is_copied {
+            let is_copied = value.is_some_and(|scalar| search.is_copied(vicinity, scalar, loss));
+            if loss.weight < Weight::Source && !is_copied {
                 continue;
             }
             missing.cause.get_or_insert_with(|| {
@@ -219,7 +256,7 @@ impl History {
             values.lacks_source = true;
             values.is_anything |= is_own;
             match value {
-                Some((_, scalar)) if loss.is_removal && (is_own || is_copied) => {
+                Some(scalar) if loss.is_removal && (is_own || is_copied) => {
                     values.add_value(scalar, is_copied)
                 }
                 Some(_) => {}
@@ -240,142 +277,100 @@ impl Search {
         let (event, stamp) = (&logged.event, logged.event.stamp.as_ref());
         let Some(id) = event.id_key().map(|key| document::key::hash(&key)) else { return };
         let (place, statement) = ((collection.id, id), stamp.map(|stamp| stamp.statement));
-        // A second run must find what the first has found.
-        if statement.is_some_and(|own| [vicinity.undo, undo_of(vicinity.undo)].contains(&own)) {
+        if stamp.is_some_and(|stamp| vicinity.is_own_run(stamp)) {
             return;
         }
-        let (acts, is_insert) = (Act::all_of(event), matches!(event.change, Change::Insert(_)));
-        let change = Balance::of(&acts);
-        let parts = acts.iter().map(|act| (act, act.path().unwrap_or_default(), Balance::of([act])));
-        let parts = Vec::from_iter(parts);
-        let gains = || {
-            let all = parts.iter().flat_map(|(_, path, own)| {
-                own.gained().map(move |scalar| (*path, scalar, own.count(scalar)))
-            });
-            all.filter(|(_, scalar, _)| change.has_gained(*scalar))
-        };
+        let acts = Act::all_of(event);
+        let (change, seed) = (Balance::of(&acts), id ^ collection.id.get().rotate_left(32));
         if chooser.has(past) {
-            self.newer = Written::default();
-            for (_, path, own) in &parts {
-                own.lost().for_each(|scalar| _ = self.written.take((place, scalar), path, own.count(scalar)));
-            }
-            match is_insert {
-                true => self.written.add_document(place),
-                false => {
-                    gains().for_each(|(path, scalar, count)| self.written.add((place, scalar), path, count))
-                }
-            }
-            let has_room = self.copies.len() < REMEMBERED_MAX;
-            for scalar in change.gained().filter(|scalar| has_room && !scalar.is_common) {
-                *self.copies.entry(scalar).or_default() += 1;
-            }
-            return;
+            return self.add_chosen(place, &change, acts.iter().flat_map(|act| by_slot(act, seed)));
         }
-        let is_new = self.written.has_document(place) || self.newer.has_document(place);
-        let is_foreign_overwrite =
-            !is_undo(past) && !vicinity.has_author(stamp) && !acts.iter().any(Balance::is_removal);
-        for (act, path, own) in &parts {
+        let is_newer = !is_undo(past) && logged.position.time > vicinity.last;
+        for act in &acts {
             let is_removal = Balance::is_removal(act);
-            let loss = vicinity.weight(past, is_removal).filter(|_| !is_new).map(|weight| Loss {
+            let loss = vicinity.weight(past, is_removal).map(|weight| Loss {
                 collection: Arc::clone(collection),
+                place,
                 statement,
-                path: (*path).into(),
                 weight,
                 is_removal,
-                is_back: false,
             });
-            if let Some(loss) = loss.as_ref().filter(|_| act.lacks_past()) {
-                self.add_unknown(loss);
-            }
-            for scalar in own.lost() {
-                let older = self.newer.take((place, scalar), path, own.count(scalar));
-                if self.written.take((place, scalar), path, older) == 0 || !change.has_lost(scalar) {
+            loss.iter().filter(|_| act.lacks_past()).for_each(|loss| self.add_unknown(loss));
+            for (slot, (scalar, difference)) in by_slot(act, seed) {
+                let count = difference.unsigned_abs();
+                if difference > 0 {
+                    // An update that moves its document to another shard deletes and inserts it.
+                    match self.lost.get_mut(&slot).filter(|lost| {
+                        is_undo(past) || statement.is_some() && lost.loss.statement == statement
+                    }) {
+                        Some(lost) => lost.count = lost.count.saturating_sub(count),
+                        None if is_newer && change.has_gained(scalar) => self.newer.add(slot, count),
+                        None => {}
+                    }
                     continue;
                 }
-                self.lose_again((place, scalar), path, is_foreign_overwrite);
-                let Some(loss) = loss.as_ref().filter(|_| is_removal || !scalar.is_common) else { continue };
-                let is_copied = || self.is_copied(vicinity, (place, scalar), loss);
-                let may_be_copied_later = logged.position.time < vicinity.last
-                    && (loss.weight > Weight::IfText || !scalar.is_number);
-                let may_count = match is_undo(past) {
-                    true => is_copied() && !self.derived.contains(&(place, scalar)),
-                    false => loss.weight > Weight::IfCopied || may_be_copied_later || is_copied(),
+                // A value that has moved within its document is not lost.
+                let count = if change.has_lost(scalar) {
+                    self.written.take(slot, self.newer.take(slot, count))
+                } else {
+                    0
                 };
-                if may_count {
-                    self.add_loss((place, scalar), loss);
+                match &loss {
+                    _ if count == 0 => {}
+                    Some(loss) if self.may_count(vicinity, scalar, loss, logged.position.time) => {
+                        self.add_loss(slot, Lost { loss: loss.clone(), scalar, count })
+                    }
+                    None if is_undo(past) => _ = self.lost.entry(slot).and_modify(|lost| lost.count += count),
+                    _ => {}
                 }
             }
         }
-        // An update that moves its document to another shard deletes and inserts it.
-        let is_old = is_insert
-            && self
-                .lost
-                .get(&place)
-                .is_some_and(|all| change.gained().any(|scalar| all.contains_key(&scalar)));
-        let is_newer = !is_undo(past)
-            && logged.position.time > vicinity.last
-            && !is_old
-            && vicinity.weight(past, true).is_some();
-        for (path, scalar, count) in gains() {
-            if !is_undo(past) && self.copies.contains_key(&scalar) && self.derived.len() < REMEMBERED_MAX {
-                self.derived.insert((place, scalar));
-            }
-            // In another field, an equal value is a coincidence.
-            let lost = self.lost.get_mut(&place).and_then(|all| all.get_mut(&scalar));
-            let returned = lost.filter(|loss| {
-                !loss.is_back && (loss.path.starts_with(path) || path.starts_with(&*loss.path))
-            });
-            let count = count
-                - returned.map_or(0, |loss| {
-                    loss.is_back = true;
-                    1
-                });
-            if is_undo(past) {
-                let left = self.written.put_back((place, scalar), path, count);
-                self.newer.put_back((place, scalar), path, left);
-            } else if is_newer && !is_insert && count > 0 {
-                self.newer.add((place, scalar), path, count);
+    }
+
+    fn add_chosen(
+        &mut self,
+        place: Place,
+        change: &Balance,
+        slots: impl Iterator<Item = (Slot, (Scalar, i64))>,
+    ) {
+        self.newer.0.clear();
+        for (slot, (scalar, difference)) in slots {
+            if difference < 0 {
+                self.written.take(slot, difference.unsigned_abs());
+            } else if change.has_gained(scalar) {
+                self.written.add(slot, difference.unsigned_abs());
             }
         }
-        if is_newer && is_insert {
-            self.newer.add_document(place);
-        } else if event.change == Change::Delete && !is_undo(past) {
-            self.written.remove_document(place);
+        let has_room = self.copies.len() < REMEMBERED_MAX;
+        for scalar in change.gained().filter(|scalar| has_room && !scalar.is_common) {
+            self.copies.entry(scalar).or_insert((0, place)).0 += 1;
         }
     }
 
-    /// A value that was back is missing again. After another author's overwrite, it has a successor.
-    fn lose_again(&mut self, (place, scalar): (Place, Scalar), path: &str, is_foreign_overwrite: bool) {
-        let known = self.lost.get_mut(&place).and_then(|all| all.get_mut(&scalar));
-        let Some(earlier) = known.filter(|loss| loss.is_back) else { return };
-        earlier.is_back = false;
-        if *earlier.path != *path {
-            self.lost_path_bytes += path.len();
-            earlier.path = path.into();
-        }
-        if is_foreign_overwrite {
-            (earlier.weight, earlier.is_removal) = (earlier.weight.min(Weight::IfCopied), false);
-        }
+    /// Whether a loss is worth its memory. Later statements may yet write a copy of its value.
+    fn may_count(&self, vicinity: &Vicinity, scalar: Scalar, loss: &Loss, time: Timestamp) -> bool {
+        (loss.is_removal || !scalar.is_common)
+            && (loss.weight > Weight::IfCopied
+                || time < vicinity.last && (loss.weight > Weight::IfText || !scalar.is_number)
+                || self.is_copied(vicinity, scalar, loss))
     }
 
-    fn add_loss(&mut self, (place, scalar): (Place, Scalar), loss: &Loss) {
+    fn add_loss(&mut self, slot: Slot, mut new: Lost) {
         // The lighter losses leave room for the heavier ones, whose values matter more.
-        let room = match loss.weight {
+        let room = match new.loss.weight {
             Weight::IfText => REMEMBERED_MAX / 4,
             Weight::IfCopied | Weight::Source => REMEMBERED_MAX / 2,
             Weight::Own => REMEMBERED_MAX,
         };
-        if let Some(known) = self.lost.get_mut(&place).and_then(|all| all.get_mut(&scalar)) {
-            if known.weight <= loss.weight {
-                *known = Loss { path: Arc::clone(&known.path), ..loss.clone() };
+        match self.lost.remove(&slot) {
+            Some(old) if old.count > 0 && old.loss.weight > new.loss.weight => {
+                new = Lost { count: old.count + new.count, ..old }
             }
-        } else if self.lost_count >= room {
-            self.add_unknown(loss);
-        } else {
-            self.lost.entry(place).or_default().insert(scalar, loss.clone());
-            self.lost_count += 1;
-            self.lost_path_bytes += loss.path.len();
+            Some(old) => new.count += old.count,
+            None if self.lost.len() >= room => return self.add_unknown(&new.loss),
+            None => {}
         }
+        self.lost.insert(slot, new);
     }
 
     fn add_unknown(&mut self, loss: &Loss) {
@@ -385,14 +380,14 @@ impl Search {
     }
 
     /// Whether the statements have written a lost value elsewhere. A constant such as a status agrees by chance.
-    fn is_copied(&self, vicinity: &Vicinity, (place, scalar): (Place, Scalar), loss: &Loss) -> bool {
-        let Some(count) = self.copies.get(&scalar) else { return false };
-        let is_elsewhere = !vicinity.written.contains(&place.0);
-        // `judge` looks after the copies in the same document.
-        *count > usize::from(self.written.has((place, scalar)))
+    fn is_copied(&self, vicinity: &Vicinity, scalar: Scalar, loss: &Loss) -> bool {
+        let Some(&(count, first)) = self.copies.get(&scalar) else { return false };
+        // `judge` looks after a copy in the same document, but does not see what undos have removed.
+        let is_judged = (count, first) == (1, loss.place) && loss.weight < Weight::Own;
+        !is_judged
             && match scalar.is_number {
-                true => *count <= COPIES_MAX && loss.weight > Weight::IfText,
-                false => *count <= COPIES_MAX || is_elsewhere,
+                true => count <= COPIES_MAX && loss.weight > Weight::IfText,
+                false => count <= COPIES_MAX || !vicinity.written.contains(&loss.place.0),
             }
     }
 }

@@ -98,11 +98,6 @@ impl Balance {
         self.counts.iter().filter(|(_, count)| **count < 0).map(|(scalar, _)| *scalar)
     }
 
-    /// How often the value was gained, or lost.
-    pub(super) fn count(&self, scalar: Scalar) -> u64 {
-        self.counts.get(&scalar).map_or(0, |count| count.unsigned_abs())
-    }
-
     pub(super) fn has_gained(&self, scalar: Scalar) -> bool {
         self.counts.get(&scalar).is_some_and(|count| *count > 0)
     }
@@ -122,8 +117,7 @@ impl Balance {
     }
 
     fn add(&mut self, value: &RawElement<'_>, sign: i8) {
-        let nested = (value.is_document() || value.is_array()).then(|| RawDoc::new(value.value));
-        if let Some(nested) = nested.filter(|nested| fields(*nested).next().is_some()) {
+        if let Some(nested) = filled(value) {
             return self.add_fields(nested, sign);
         }
         let Some(value) = value.decode() else { return };
@@ -132,6 +126,51 @@ impl Balance {
         self.magnitude += number.map_or(0.0, f64::abs);
         *self.counts.entry(Scalar::of(&value)).or_default() += i64::from(sign);
     }
+}
+
+/// The hash of a document, one of its fields, and a scalar there. An array counts as one field.
+pub(super) type Slot = u64;
+
+/// By how much an act has changed the number of scalars in each slot. `document` is a hash that stands for its document.
+pub(super) fn by_slot(act: &Act, document: u64) -> BTreeMap<Slot, (Scalar, i64)> {
+    fn inner(outer: u64, name: &[u8]) -> u64 {
+        document::key::hash(&(outer.rotate_left(1) ^ document::key::hash(name)).to_le_bytes())
+    }
+    fn add(
+        slots: &mut BTreeMap<Slot, (Scalar, i64)>,
+        value: &RawElement<'_>,
+        (field, is_in_array): (u64, bool),
+        sign: i64,
+    ) {
+        let is_in_array = is_in_array || value.is_array();
+        if let Some(nested) = filled(value) {
+            let place = |name| (if is_in_array { field } else { inner(field, name) }, is_in_array);
+            fields(nested).for_each(|own| add(slots, &own, place(own.name), sign));
+        } else if let Some(scalar) = value.decode().map(|value| Scalar::of(&value)) {
+            slots.entry(inner(field, &scalar.hash.to_le_bytes())).or_insert((scalar, 0)).1 += sign;
+        }
+    }
+    let mut slots = BTreeMap::new();
+    if let Act::Insert(whole) | Act::Delete(Some(whole)) = act {
+        let sign = if matches!(act, Act::Insert(_)) { 1 } else { -1 };
+        fields(whole.as_raw())
+            .for_each(|own| add(&mut slots, &own, (inner(document, own.name), false), sign));
+    } else if let Some(edit) = act.edit() {
+        let field =
+            edit.path.split_terminator('\0').fold(document, |outer, name| inner(outer, name.as_bytes()));
+        let place = (field, matches!(edit.kind, EditKind::Elements(..)));
+        for (values, sign) in edit.values().iter().zip([-1, 1]) {
+            values.iter().for_each(|value| add(&mut slots, value, place, sign));
+        }
+    }
+    slots.retain(|_, (_, difference)| *difference != 0);
+    slots
+}
+
+/// The content of a document or an array that is not empty.
+fn filled<'a>(value: &RawElement<'a>) -> Option<RawDoc<'a>> {
+    let nested = (value.is_document() || value.is_array()).then(|| RawDoc::new(value.value));
+    nested.filter(|nested| fields(*nested).next().is_some())
 }
 
 pub(super) fn fields(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
