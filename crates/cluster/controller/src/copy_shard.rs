@@ -420,7 +420,11 @@ impl<'a> Copier<'a> {
         let paired = |catalog: &Catalog| -> Vec<base::ShardId> {
             let targets = self.targets.iter().map(|target| target.shard);
             let is_awaited = !self.copies.cluster.host.has_bug(Bug::ReshardToOneDisk);
-            targets.filter(|target| is_awaited && catalog.pairs().is_paired(*target)).collect()
+            let is_paired = |shard: &base::ShardId| is_awaited && catalog.pairs().is_paired(*shard);
+            let mut paired = Vec::from_iter(targets.filter(is_paired));
+            // A recovery from the second node must know the targets, because it finds the source sealed.
+            paired.extend(Some(base::id::CATALOG_SHARD).filter(|catalog| !paired.is_empty() && is_paired(catalog)));
+            paired
         };
         self.copies.client.await_pairs(&OperationContext::default(), patience, &paired).await
     }
