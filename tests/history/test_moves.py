@@ -536,3 +536,48 @@ def test_a_copy_that_was_undone_between_the_statements_withholds_nothing(db, oth
     assert undo(db.client, [update(other, 1, {"$set": {"price": 102.5}}, "b")])["outcome"] == "all"
     statements.append(update(db, 1, {"$inc": {"price": 200}}))
     assert (undo(db.client, statements)["outcome"], contents(db)) == ("all", before)
+
+
+def test_a_copy_in_the_same_document_stays_if_its_original_was_overwritten_first(db):
+    update(db, 1, {"$set": {"tags": ["new"]}})
+    assert undo(db.client, [update(db, 1, {"$set": {"previous": "t1"}})])["outcome"] == "nothing"
+
+
+def test_a_field_that_was_set_back_is_no_copy(db):
+    statements = [update(db, 1, {"$set": {"status": status}}) for status in ("open", "closed", "open")]
+    assert (undo(db.client, statements[2:])["outcome"], db.a.find_one(1)["status"]) == ("all", "closed")
+
+
+@pytest.mark.parametrize("loss", [{"$unset": {"tags": 1}}, {"$set": {"tags": ["redacted"]}}])
+def test_a_copy_stays_if_its_original_is_lost_before_the_commit(db, other, loss):
+    db.create_collection("b")
+    with db.client.start_session() as session, session.start_transaction():
+        db.b.insert_one(db.a.find_one(1, session=session), session=session)
+        update(other, 1, loss)
+    assert undo(db.client, [last(db.b, 1)])["outcome"] == "nothing"
+
+
+def test_a_copy_stays_if_it_has_more_values_than_the_search_remembers(db, other):
+    choice = chosen(db, lambda db: db.b.insert_many([{"texts": [f"v{n}" for n in range(200_000)]}, {"tag": "t1"}]))
+    update(other, 1, {"$set": {"tags": ["redacted"]}})
+    assert undo(db.client, 1, **choice)["outcome"] == "nothing"
+
+
+def test_a_copy_stays_if_a_forced_undo_has_overwritten_its_original(db, other):
+    mistake = update(db, 1, {"$set": {"tags": ["wrong"]}})
+    update(other, 1, {"$set": {"tags": ["corrected"]}})
+    saved = update(db, 1, {"$set": {"tags": ["corrected"]}}, "b")
+    assert [undo(db.client, [mistake], force=True)["overwritten"], undo(db.client, [saved])["outcome"]] == [1, "nothing"]
+
+
+def test_an_undo_that_is_chosen_with_another_statement_keeps_a_value_whose_copy_is_gone(db, other):
+    copy = update(db, 1, {"$set": {"kept": 3.5}}, "b")
+    restored = undo(db.client, [update(other, 1, {"$unset": {"price": 1}})])["undo"]
+    assert undo(db.client, [copy])["outcome"] == "all"
+    assert undo(db.client, [restored, update(db, 2, {"$inc": {"price": 10}})])["withheld"] and db.a.find_one(1)["price"] == 3.5
+
+
+def test_a_new_flag_does_not_hide_the_loss_of_another(db, other):
+    copy = update(db, 2, {"$set": {"consent": True}})
+    update(other, 1, {"$unset": {"active": 1}, "$set": {"migrated": True}})
+    assert undo(db.client, [copy])["outcome"] == "nothing"

@@ -106,7 +106,9 @@ pub(super) struct Survey {
     /// The time of the last statement that has events.
     last: Timestamp,
     /// Whether one of the statements with events is an undo.
-    has_undo: bool,
+    pub(super) has_undo: bool,
+    /// When the first of them has begun, which for a transaction is long before its events.
+    pub(super) began: Option<Timestamp>,
 }
 
 impl History {
@@ -201,6 +203,7 @@ impl Survey {
         if self.tallies.add(past, stamp) {
             self.last = self.last.max(logged.statement_time());
             self.has_undo |= stamp.author.is_undo();
+            self.began = Some(self.began.map_or(stamp.began, |began| began.min(stamp.began)));
             self.add_author(stamp);
             let (shape, is_full) = (stamp.author.shape(), self.shapes.len() >= SHAPES_MAX);
             let count = self

@@ -47,7 +47,7 @@ impl Arrangement<'_> {
         let has_writes = touched().any(|(_, own)| own.counts.inserted + own.counts.updated > 0);
         let removes_collection = self.removes_documents();
         let definers = survey.definers.values().map(|(stamp, _)| stamp.began);
-        let first = definers.chain(survey.first).min()?;
+        let first = definers.chain(survey.first).chain(survey.began).min()?;
         let moved = self.plan.moves.keys().filter_map(|object| self.name_now(*object));
         let names = survey.collections.values().map(|own| &own.name).chain(moved);
         (has_writes || removes_collection).then(|| Vicinity {
@@ -62,6 +62,7 @@ impl Arrangement<'_> {
             databases: names.map(|name| name.database.clone()).collect(),
             first,
             last: survey.last_time(),
+            has_undo: survey.has_undo || survey.definers.values().any(|(stamp, _)| stamp.author.is_undo()),
             may_copy: survey.may_copy || removes_collection,
             written: touched().map(|(id, _)| *id).collect(),
             leaving: leaving.clone(),
@@ -82,7 +83,7 @@ impl Arrangement<'_> {
         // Only a chosen undo can have made another undo's removal possible.
         let counts = |entry: &&Entry| match entry.stamp.as_ref().filter(|_| entry.is_undo()) {
             Some(stamp) => {
-                vicinity.authors.is_empty()
+                vicinity.has_undo
                     && !vicinity.is_own_run(stamp)
                     && !self.chooser.has_statement(stamp, entry.time)
             }

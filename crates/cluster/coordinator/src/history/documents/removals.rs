@@ -39,6 +39,8 @@ pub(in crate::history) struct Vicinity {
     pub(in crate::history) first: Timestamp,
     pub(in crate::history) last: Timestamp,
     pub(in crate::history) databases: BTreeSet<String>,
+    /// Whether one of them is an undo.
+    pub(in crate::history) has_undo: bool,
     /// Whether one of them may have copied data from other documents.
     pub(in crate::history) may_copy: bool,
     /// The collections that they have written to, and those that go as a whole.
@@ -84,19 +86,21 @@ impl Vicinity {
         let is_own = self.has_author(logged.event.stamp.as_ref());
         let is_later = logged.position.time >= self.first;
         let deletes_beside = logged.event.change == Change::Delete && self.has_database(collection);
-        match () {
-            () if self.leaving.contains(&collection.id) => None,
-            // Other undos and clients may have relied on what a chosen undo has brought back.
-            () if self.authors.is_empty() && is_undo(past) => is_later.then_some(Weight::Own),
-            () if self.authors.is_empty() => is_later.then_some(Weight::IfCopied),
-            // It has withheld whatever was a last copy.
-            () if is_undo(past) => None,
+        // Clients, and other undos, may have relied on what a chosen undo has brought back.
+        let least = match (self.has_undo, is_undo(past)) {
+            (true, true) => Some(Weight::Own),
+            (true, false) | (false, true) => Some(Weight::IfCopied),
+            (false, false) => None,
+        };
+        let of_client = match () {
+            () if self.authors.is_empty() || is_undo(past) => None,
             () if is_own && is_removal => Some(Weight::Own),
             () if !self.may_copy => (is_later && deletes_beside).then_some(Weight::IfText),
             () if !is_later => (is_own || deletes_beside).then_some(Weight::IfText),
             () if is_own || is_removal => Some(Weight::Source),
             () => Some(Weight::IfCopied),
-        }
+        };
+        of_client.max(least.filter(|_| is_later)).filter(|_| !self.leaving.contains(&collection.id))
     }
 }
 
@@ -125,8 +129,10 @@ struct Loss {
     collection: Arc<Watched>,
     place: Place,
     statement: Option<StatementId>,
+    time: Timestamp,
     weight: Weight,
     is_removal: bool,
+    is_by_undo: bool,
 }
 
 /// The loss of a value in one slot.
@@ -148,6 +154,11 @@ impl Written {
         }
     }
 
+    /// Notes that an undo has filled a slot again.
+    fn put_back(&mut self, slot: Slot, count: u64) {
+        self.0.entry(slot).and_modify(|written| *written += count);
+    }
+
     /// Returns how many of so many losses are not excused.
     fn take(&mut self, slot: Slot, count: u64) -> u64 {
         let Some(written) = self.0.get_mut(&slot) else { return count };
@@ -157,14 +168,22 @@ impl Written {
     }
 }
 
+/// The documents that have got a value from the chosen statements, as far as they tell a copy from a constant.
+struct Copies {
+    places: Vec<Place>,
+    /// When the first one has got it.
+    time: Timestamp,
+}
+
 #[derive(Default)]
 struct Search {
+    /// The time of the last chosen write.
+    last: Timestamp,
     /// By the chosen statements.
     written: Written,
-    /// By other statements after the last chosen write.
+    /// By other statements after the last chosen write, or after a chosen write of the same value.
     newer: Written,
-    /// How many documents have got each value from the chosen statements, and the first of them.
-    copies: BTreeMap<Scalar, (usize, Place)>,
+    copies: BTreeMap<Scalar, Copies>,
     lost: BTreeMap<Slot, Lost>,
     /// The heaviest loss whose values are not known.
     unknown: Option<Loss>,
@@ -224,27 +243,37 @@ impl History {
             return Ok(());
         }
         suspects.extend(&vicinity.written);
-        let mut search = Search::default();
+        let mut search = Search { last: vicinity.last, ..Search::default() };
         let memory = self.cluster.contexts.memory_of(cx).reservation();
+        // The copies come first, because most losses count only if their values are among them.
+        let written = vicinity.written.clone();
+        let is_written = move |own: &Watched| written.contains(&own.id);
+        let mut reader = self.changes.read_past((vicinity.first, now), HistoryRead::Everything, is_written);
+        while let Some(events) = reader.next(cx).await? {
+            events.iter().filter(|past| chooser.has(past)).for_each(|past| search.add_copies(past));
+            memory.set(search.bytes())?;
+        }
         let is_suspect = move |own: &Watched| suspects.contains(&own.id);
         let mut reader = self.changes.read_past((from, now), HistoryRead::Everything, is_suspect);
         while search.unknown.as_ref().is_none_or(|loss| loss.weight < Weight::Own)
             && let Some(events) = reader.next(cx).await?
         {
             events.iter().for_each(|past| search.add(chooser, vicinity, past));
-            let Search { written, newer, copies, lost, .. } = &search;
-            memory.set(
-                WRITTEN_BYTES * (written.0.len() + newer.0.len())
-                    + REMEMBERED_BYTES * (copies.len() + lost.len()),
-            )?;
+            memory.set(search.bytes())?;
         }
-        let known =
-            search.lost.values().filter(|lost| lost.count > 0).map(|lost| (Some(lost.scalar), &lost.loss));
+        let known = search.lost.iter().filter(|(_, lost)| lost.count > 0);
+        let known = known.map(|(slot, lost)| (Some((*slot, lost.scalar)), &lost.loss));
         for (value, loss) in search.unknown.iter().map(|loss| (None, loss)).chain(known) {
             // The conflicts must not tell the values of a collection that the client may not see.
-            let value = value.filter(|_| chooser.sight.may_see(&loss.collection.namespace));
-            let is_copied = value.is_some_and(|scalar| search.is_copied(vicinity, scalar, loss));
-            if loss.weight < Weight::Source && !is_copied {
+            let is_seen = chooser.sight.may_see(&loss.collection.namespace);
+            // A chosen statement that only sets a field back to an overwritten value has made no copy.
+            let is_set_back =
+                |slot| !loss.is_removal && loss.time < vicinity.first && search.written.0.contains_key(&slot);
+            let is_copied = is_seen
+                && value.is_some_and(|(slot, scalar)| {
+                    !is_set_back(slot) && search.is_copied(vicinity, scalar, loss)
+                });
+            if loss.weight < Weight::Source && !is_copied && (value.is_some() || !is_seen) {
                 continue;
             }
             missing.cause.get_or_insert_with(|| {
@@ -255,8 +284,8 @@ impl History {
             let (values, is_own) = (&mut missing.values, loss.weight == Weight::Own);
             values.lacks_source = true;
             values.is_anything |= is_own;
-            match value {
-                Some(scalar) if loss.is_removal && (is_own || is_copied) => {
+            match value.filter(|_| is_seen) {
+                Some((_, scalar)) if is_copied || loss.is_removal && is_own => {
                     values.add_value(scalar, is_copied)
                 }
                 Some(_) => {}
@@ -271,97 +300,105 @@ fn is_undo(past: &PastEvent) -> bool {
     past.logged.event.stamp.as_ref().is_some_and(|stamp| stamp.author.is_undo())
 }
 
+fn place_of(PastEvent { collection, logged }: &PastEvent) -> Option<Place> {
+    Some((collection.id, document::key::hash(&logged.event.id_key()?)))
+}
+
 impl Search {
+    fn bytes(&self) -> usize {
+        WRITTEN_BYTES * (self.written.0.len() + self.newer.0.len())
+            + REMEMBERED_BYTES * (self.copies.len() + self.lost.len())
+    }
+
+    fn add_copies(&mut self, past: &PastEvent) {
+        let (Some(place), time) = (place_of(past), past.logged.position.time) else { return };
+        self.last = self.last.max(time);
+        for scalar in
+            Balance::of(&Act::all_of(&past.logged.event)).gained().filter(|scalar| !scalar.is_common)
+        {
+            if self.copies.len() < REMEMBERED_MAX || self.copies.contains_key(&scalar) {
+                let Copies { places, .. } =
+                    self.copies.entry(scalar).or_insert(Copies { places: Vec::with_capacity(1), time });
+                places.extend((places.len() <= COPIES_MAX && !places.contains(&place)).then_some(place));
+            }
+        }
+    }
+
     fn add(&mut self, chooser: &Chooser, vicinity: &Vicinity, past: &PastEvent) {
         let PastEvent { collection, logged } = past;
-        let (event, stamp) = (&logged.event, logged.event.stamp.as_ref());
-        let Some(id) = event.id_key().map(|key| document::key::hash(&key)) else { return };
-        let (place, statement) = ((collection.id, id), stamp.map(|stamp| stamp.statement));
-        if stamp.is_some_and(|stamp| vicinity.is_own_run(stamp)) {
+        let (stamp, time, is_by_undo) = (logged.event.stamp.as_ref(), logged.position.time, is_undo(past));
+        let Some(place) = place_of(past).filter(|_| !stamp.is_some_and(|stamp| vicinity.is_own_run(stamp)))
+        else {
+            return;
+        };
+        let (acts, statement) = (Act::all_of(&logged.event), stamp.map(|stamp| stamp.statement));
+        let (change, seed) = (Balance::of(&acts), place.1 ^ collection.id.get().rotate_left(32));
+        if chooser.has(past) {
+            for (slot, (scalar, difference)) in acts.iter().flat_map(|act| by_slot(act, seed)) {
+                if difference < 0 {
+                    self.written.take(slot, difference.unsigned_abs());
+                } else if change.has_gained(scalar) {
+                    self.written.add(slot, difference.unsigned_abs());
+                }
+            }
             return;
         }
-        let acts = Act::all_of(event);
-        let (change, seed) = (Balance::of(&acts), id ^ collection.id.get().rotate_left(32));
-        if chooser.has(past) {
-            return self.add_chosen(place, &change, acts.iter().flat_map(|act| by_slot(act, seed)));
-        }
-        let is_newer = !is_undo(past) && logged.position.time > vicinity.last;
         for act in &acts {
             let is_removal = Balance::is_removal(act);
             let loss = vicinity.weight(past, is_removal).map(|weight| Loss {
                 collection: Arc::clone(collection),
                 place,
                 statement,
+                time,
                 weight,
                 is_removal,
+                is_by_undo,
             });
-            loss.iter().filter(|_| act.lacks_past()).for_each(|loss| self.add_unknown(loss));
+            if let Some(loss) = loss.as_ref().filter(|loss| act.lacks_past() && loss.weight >= Weight::Source)
+            {
+                self.add_unknown(loss);
+            }
             for (slot, (scalar, difference)) in by_slot(act, seed) {
                 let count = difference.unsigned_abs();
                 if difference > 0 {
+                    let is_newer =
+                        time > self.last || self.copies.get(&scalar).is_some_and(|copies| copies.time < time);
                     // An update that moves its document to another shard deletes and inserts it.
-                    match self.lost.get_mut(&slot).filter(|lost| {
-                        is_undo(past) || statement.is_some() && lost.loss.statement == statement
-                    }) {
+                    let is_return = |lost: &&mut Lost| {
+                        lost.count > 0
+                            && (is_by_undo || statement.is_some() && lost.loss.statement == statement)
+                    };
+                    match self.lost.get_mut(&slot).filter(is_return) {
                         Some(lost) => lost.count = lost.count.saturating_sub(count),
+                        None if is_by_undo && self.newer.0.contains_key(&slot) => {
+                            self.newer.put_back(slot, count)
+                        }
+                        None if is_by_undo => self.written.put_back(slot, count),
                         None if is_newer && change.has_gained(scalar) => self.newer.add(slot, count),
                         None => {}
                     }
-                    continue;
-                }
-                // A value that has moved within its document is not lost.
-                let count = if change.has_lost(scalar) {
-                    self.written.take(slot, self.newer.take(slot, count))
-                } else {
-                    0
-                };
-                match &loss {
-                    _ if count == 0 => {}
-                    Some(loss) if self.may_count(vicinity, scalar, loss, logged.position.time) => {
-                        self.add_loss(slot, Lost { loss: loss.clone(), scalar, count })
+                // A value that has moved within its document is not lost. Two flags agree by chance.
+                } else if change.has_lost(scalar) || is_removal && scalar.is_common {
+                    let count = self.written.take(slot, self.newer.take(slot, count));
+                    let counts = |loss: &&Loss| {
+                        count > 0
+                            && (is_removal || !scalar.is_common)
+                            && (loss.weight >= Weight::Source || self.is_copied(vicinity, scalar, loss))
+                    };
+                    let loss = loss.as_ref().filter(counts);
+                    match (self.lost.get_mut(&slot), loss) {
+                        (Some(lost), _) if is_by_undo => lost.count += count,
+                        (_, Some(loss)) => self.add_loss(slot, Lost { loss: loss.clone(), scalar, count }),
+                        (_, None) => {}
                     }
-                    None if is_undo(past) => _ = self.lost.entry(slot).and_modify(|lost| lost.count += count),
-                    _ => {}
                 }
             }
         }
-    }
-
-    fn add_chosen(
-        &mut self,
-        place: Place,
-        change: &Balance,
-        slots: impl Iterator<Item = (Slot, (Scalar, i64))>,
-    ) {
-        self.newer.0.clear();
-        for (slot, (scalar, difference)) in slots {
-            if difference < 0 {
-                self.written.take(slot, difference.unsigned_abs());
-            } else if change.has_gained(scalar) {
-                self.written.add(slot, difference.unsigned_abs());
-            }
-        }
-        let has_room = self.copies.len() < REMEMBERED_MAX;
-        for scalar in change.gained().filter(|scalar| has_room && !scalar.is_common) {
-            self.copies.entry(scalar).or_insert((0, place)).0 += 1;
-        }
-    }
-
-    /// Whether a loss is worth its memory. Later statements may yet write a copy of its value.
-    fn may_count(&self, vicinity: &Vicinity, scalar: Scalar, loss: &Loss, time: Timestamp) -> bool {
-        (loss.is_removal || !scalar.is_common)
-            && (loss.weight > Weight::IfCopied
-                || time < vicinity.last && (loss.weight > Weight::IfText || !scalar.is_number)
-                || self.is_copied(vicinity, scalar, loss))
     }
 
     fn add_loss(&mut self, slot: Slot, mut new: Lost) {
         // The lighter losses leave room for the heavier ones, whose values matter more.
-        let room = match new.loss.weight {
-            Weight::IfText => REMEMBERED_MAX / 4,
-            Weight::IfCopied | Weight::Source => REMEMBERED_MAX / 2,
-            Weight::Own => REMEMBERED_MAX,
-        };
+        let room = if new.loss.weight == Weight::Own { REMEMBERED_MAX } else { REMEMBERED_MAX / 2 };
         match self.lost.remove(&slot) {
             Some(old) if old.count > 0 && old.loss.weight > new.loss.weight => {
                 new = Lost { count: old.count + new.count, ..old }
@@ -381,13 +418,18 @@ impl Search {
 
     /// Whether the statements have written a lost value elsewhere. A constant such as a status agrees by chance.
     fn is_copied(&self, vicinity: &Vicinity, scalar: Scalar, loss: &Loss) -> bool {
-        let Some(&(count, first)) = self.copies.get(&scalar) else { return false };
-        // `judge` looks after a copy in the same document, but does not see what undos have removed.
-        let is_judged = (count, first) == (1, loss.place) && loss.weight < Weight::Own;
-        !is_judged
-            && match scalar.is_number {
-                true => count <= COPIES_MAX && loss.weight > Weight::IfText,
-                false => count <= COPIES_MAX || !vicinity.written.contains(&loss.place.0),
-            }
+        let Some(Copies { places, time }) = self.copies.get(&scalar) else {
+            // An imported file is still there, and an `updateMany` has few operands.
+            return self.copies.len() >= REMEMBERED_MAX
+                && !scalar.is_common
+                && (vicinity.may_copy || vicinity.has_undo);
+        };
+        let is_constant =
+            places.len() > COPIES_MAX && (scalar.is_number || vicinity.written.contains(&loss.place.0));
+        // `judge` sees what clients have done to the document of a copy since then.
+        let is_judged =
+            !loss.is_by_undo && loss.time > *time && *places == [loss.place] && loss.weight < Weight::Own;
+        let is_too_early = loss.is_by_undo && loss.time < *time;
+        !(is_constant || is_judged || is_too_early || scalar.is_number && loss.weight == Weight::IfText)
     }
 }
