@@ -162,6 +162,11 @@ pub(super) async fn a_copy_fails_as_an_absent_witness_gets_its_vote(fixture: &Fi
     let (world, Group { shard, witness, .. }) =
         (&fixture.world, form(fixture, ThirdNode::OnlyWitness).await?);
     nodes::set_factor(world, 1).await;
+    let is_alone =
+        |leader: Member| leader.membership().copies().len() == 1 && !leader.membership().is_joint();
+    let lingering =
+        || (!groups::leader(world, shard).is_some_and(is_alone)).then(|| "the second copy stays".to_owned());
+    check::await_none(30, lingering).await?;
     fixture.await_replicas().await?;
     let primary = groups::leader_node(world, shard).ok_or("the shard has no primary")?;
     let secondary = if primary == FIRST_NODE { NodeId(2) } else { FIRST_NODE };
