@@ -27,6 +27,7 @@ use crate::link::{ROOM_UNIT_BYTES, SINGLE_BYTES_MAX, request_units};
 use crate::messages::frame::{Frame, Numbered};
 use crate::messages::hello::Hello;
 use crate::messages::raft_message::RaftMessage;
+use crate::pieces::Joiner;
 use crate::presence::Presence;
 use crate::service::Service;
 
@@ -98,6 +99,7 @@ impl Incoming {
 
     /// Processes frames until the stream ends. Returns the reason if this node ends it.
     async fn take_all(&self, mut frames: Streaming<Frame>) -> Option<Status> {
+        let mut joiner = Joiner::default();
         loop {
             let frame = match frames.message().await {
                 Ok(frame) => frame?,
@@ -105,6 +107,14 @@ impl Incoming {
                     tracing::debug!(peer = %self.from, reason = status.message(), "a stream of another node has ended");
                     return None;
                 }
+            };
+            if let Some(bytes) = joiner.announced_bytes(&frame) {
+                self.service.await_memory(bytes).await;
+            }
+            let frame = match joiner.add(frame) {
+                Ok(Some(frame)) => frame,
+                Ok(None) => continue,
+                Err(status) => return Some(status),
             };
             if let Err(status) = self.admitted.hear(frame.writes, frame.appended) {
                 return Some(status);
@@ -193,10 +203,11 @@ async fn handle(
 async fn perform(
     from: NodeId,
     service: &dyn Service,
-    request: Bytes,
+    encoded: Bytes,
     interrupt: Interrupt,
 ) -> Result<PeerReply, PeerFailure> {
-    let request: PeerRequest = base::cbor::decode(&request).map_err(refused)?;
+    let request: PeerRequest = base::cbor::decode(&encoded).map_err(refused)?;
+    drop(encoded);
     // Without this, a panic would leave the other node waiting.
     let handled = AssertUnwindSafe(service.handle(from, request, interrupt)).catch_unwind().await;
     handled.unwrap_or_else(|_| Err(PeerFailure::Lost("the request panicked".to_owned())))

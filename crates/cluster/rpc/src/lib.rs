@@ -34,6 +34,7 @@ pub mod fuzz;
 
 // What a node knows of the others, and whom it admits.
 mod clock;
+mod pieces;
 mod presence;
 mod round_trip;
 mod fence;

@@ -6,7 +6,7 @@
 mod detour;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::limits::{
@@ -31,6 +31,7 @@ use crate::context::{Context, NetworkOptions};
 use crate::grpc::PeerClient;
 use crate::lane::{CloseOnDrop, Lane};
 use crate::messages::frame::{Frame, Ping, Pong};
+use crate::pieces::{self, Joiner};
 use crate::round_trip::RoundTrip;
 use crate::snapshot_slots::SnapshotSlots;
 
@@ -339,11 +340,12 @@ impl Link {
         // Pings show whether the other node is alive. The keepalive is for a connection that breaks alone, or that was
         // abandoned with bytes still to send.
         let endpoint = kept_alive(endpoint(&self.address)?, patience.max(BULK_PATIENCE));
+        let knows_pieces = Arc::new(AtomicBool::new(false));
         let frames = |lane: &Arc<Lane>| {
-            let counting = security.clone();
-            lane.clone().frames().map(move |frame| {
+            let (counting, knows_pieces) = (security.clone(), knows_pieces.clone());
+            lane.clone().frames().flat_map(move |frame| {
                 let (appended, writes) = counting.fence().counts();
-                Frame { writes, appended, ..frame }
+                pieces::split(Frame { writes, appended, ..frame }, knows_pieces.load(Ordering::Relaxed))
             })
         };
         let mut client = PeerClient::new(destination.connect(&endpoint, patience).await?);
@@ -357,6 +359,7 @@ impl Link {
             if let Some(hello) = &first.hello {
                 security.fence().check(hello, is_authenticated).map_err(reason_of)?;
             }
+            knows_pieces.store(pieces::are_known(first.hello.as_ref()), Ordering::Relaxed);
             greet(&self.context.clock, &first);
             self.follow_clock(first.clock).await?;
             Ok((answers, boot))
@@ -401,7 +404,7 @@ impl Link {
         self.facts.lock().heard = Some(heard);
         let mut ping = (0, heard);
         // The ping that is being timed. Later ones may leave before its answer arrives.
-        let mut timed = None;
+        let (mut timed, mut joiner) = (None, Joiner::default());
         let (mut ticks, mut lag) = (self.ping_times(), Lag::default());
         loop {
             tokio::select! {
@@ -413,8 +416,9 @@ impl Link {
                     Ok(None) => return "it ended the connection".to_owned(),
                     Err(status) => return status.message().to_owned(),
                 },
-                frame = answers.message() => match frame {
-                    Ok(Some(frame)) => {
+                frame = answers.message() => match frame.and_then(|frame| frame.map(|frame| joiner.add(frame)).transpose()) {
+                    Ok(Some(None)) => {}
+                    Ok(Some(Some(frame))) => {
                         if let Err(reason) = self.follow_clock(frame.clock).await {
                             return reason;
                         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use base::limits::PEER_REQUEST_BYTES_MAX;
 use base::{HybridClock, NodeId};
 use futures::future::BoxFuture;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use hyper::rt::Executor;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -36,6 +36,7 @@ use crate::messages::introduction::{Introduction, KnownAddresses};
 use crate::messages::member::{Applicant, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
 use crate::messages::relay::Relayed;
 use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
+use crate::pieces;
 use crate::presence::Presence;
 use crate::security::{Caller, Security, StreamCheck};
 use crate::service::Service;
@@ -203,7 +204,10 @@ impl Node {
             () = incoming.read(frames, stopped) => {}
                        }
         });
-        Ok(Box::pin(answers.frames()))
+        let knows_pieces = pieces::are_known(opening.hello.as_ref());
+        Ok(Box::pin(
+            answers.frames().map_ok(move |frame| pieces::split(frame, knows_pieces).map(Ok)).try_flatten(),
+        ))
     }
 
     pub(crate) async fn beat(

@@ -44,6 +44,11 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
+    /// Waits briefly while this node lacks the memory for a frame of this size. Flow control holds its sender back meanwhile.
+    fn await_memory(&self, _bytes: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Adds a node to the cluster, if it may join.
     fn join(&self, request: JoinRequest, applicant: Applicant) -> BoxFuture<'_, base::Result<JoinReply>>;
 

@@ -196,6 +196,8 @@ pub enum Feature {
     MissedDeletes,
     /// The catalog knows which nodes do not answer, before they count as dead.
     SilentNodes,
+    /// A large frame between nodes is sent in pieces.
+    FramePieces,
 }
 
 impl Feature {
@@ -269,7 +271,10 @@ impl Feature {
             | Feature::RetriesAcrossRenames
             | Feature::MigrationTargets
             | Feature::ClusterProtection => 27,
-            Feature::PagedHandovers | Feature::MissedDeletes | Feature::SilentNodes => 28,
+            Feature::PagedHandovers
+            | Feature::MissedDeletes
+            | Feature::SilentNodes
+            | Feature::FramePieces => 28,
         })
     }
 }

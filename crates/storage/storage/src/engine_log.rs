@@ -52,6 +52,8 @@ use crate::{
     codec,
 };
 
+/// The buffer of a larger write is not kept for the next one.
+const SPARE_BYTES_MAX: usize = 8 << 20;
 /// The region of the node's own values. Replica ids are never zero.
 const NODE_REGION: u64 = 0;
 
@@ -390,8 +392,9 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
             batch.replicas.iter().filter(|(_, writes)| writes.clean).map(|(replica, _)| *replica).collect();
         let mut encoded = spare.take().unwrap_or_default();
         self.files.poison_on_fault(caught("writing", || add_batch(batch, &self.keyring, &mut encoded)))?;
+        let is_kept = encoded.approximate_size() <= SPARE_BYTES_MAX;
         self.files.append(&mut encoded)?;
-        *spare = Some(encoded);
+        *spare = is_kept.then_some(encoded);
         if !cleaned.is_empty() {
             self.damaged.lock().retain(|replica, _| !cleaned.contains(replica));
         }

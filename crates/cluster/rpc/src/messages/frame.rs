@@ -37,9 +37,29 @@ pub(crate) struct Frame {
     /// The count of the last of these writes that had Raft entries. Since version 27.
     #[n(7)]
     pub(crate) appended: Option<u64>,
+    /// A part of a large frame, beside which no other field counts (`pieces`). Since version 28.
+    #[n(8)]
+    pub(crate) piece: Option<Piece>,
+}
+
+/// Consecutive bytes of an encoded frame.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(array)]
+pub(crate) struct Piece {
+    /// How many bytes follow in further pieces.
+    #[n(0)]
+    pub(crate) rest: u64,
+    #[cbor(n(1), with = "base::cbor::bytes")]
+    pub(crate) content: Bytes,
 }
 
 impl Frame {
+    /// Its messages, requests and replies.
+    pub(crate) fn contents(&self) -> impl Iterator<Item = &Bytes> {
+        let numbered = self.requests.iter().chain(&self.answers).map(|each| &each.content);
+        self.raft.iter().flat_map(|group| &group.messages).chain(numbered)
+    }
+
     /// The length of its replies, with room for the fields around a large one.
     pub(crate) fn reserved_bytes(&self) -> usize {
         self.answers.iter().map(|answer| answer.content.len()).sum::<usize>() / 64 * 65

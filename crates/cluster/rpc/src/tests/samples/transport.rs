@@ -82,6 +82,10 @@ pub(in crate::tests) fn frames() -> Vec<Frame> {
             appended: Some(8),
             ..Frame::default()
         },
+        Frame {
+            piece: Some(crate::messages::frame::Piece { rest: 5, content: Bytes::from_static(b"piece") }),
+            ..Frame::default()
+        },
     ]
 }
 
