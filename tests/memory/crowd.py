@@ -165,7 +165,7 @@ class Crowd:
             except PyMongoError as error:
                 code = code_of(error)
                 outcome = "refused" if code in REFUSALS else "unsuited" if code in MISFITS else "failed"
-                self.faults.update([f"{kind} of {shape}: {code} {str(error)[:200]}"] * (outcome == "failed"))
+                self.faults.update([f"{kind} of {shape}: {code} {str(error)[:400]}"] * (outcome == "failed"))
                 self.has_ended.wait(0.2)
             self.outcomes[kind, outcome] += 1
 
@@ -178,7 +178,7 @@ class Crowd:
                 probes.find_one({"_id": number})
                 self.outcomes["small", "done"] += 1
             except PyMongoError as error:
-                self.faults[f"a small operation: {str(error)[:200]}"] += 1
+                self.faults[f"a small operation: {str(error)[:400]}"] += 1
             self.longest_s = max(self.longest_s, time.monotonic() - began)
 
 

@@ -423,7 +423,9 @@ impl<'a> Copier<'a> {
             let is_paired = |shard: &base::ShardId| is_awaited && catalog.pairs().is_paired(*shard);
             let mut paired = Vec::from_iter(targets.filter(is_paired));
             // A recovery from the second node must know the targets, because it finds the source sealed.
-            paired.extend(Some(base::id::CATALOG_SHARD).filter(|catalog| !paired.is_empty() && is_paired(catalog)));
+            paired.extend(
+                Some(base::id::CATALOG_SHARD).filter(|catalog| !paired.is_empty() && is_paired(catalog)),
+            );
             paired
         };
         self.copies.client.await_pairs(&OperationContext::default(), patience, &paired).await

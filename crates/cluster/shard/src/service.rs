@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::{Code, Error, Interrupt, LogIndex, NodeId, Result};
+use base::{Code, Error, Interrupt, LogIndex, NodeId, Result, ShardId};
 use catalog::CollectionState;
 use cluster::command::{
     FindAndModifyCommand, FindAndModifyReply, Found, JointCommand, JointOutcome, JointReply, JointWork,
@@ -89,6 +89,8 @@ impl ShardService {
     ) -> BoxFuture<'a, Result<OperationReply>> {
         // Boxed, like other large futures with many callers: the compiler would check all of it again for each of them.
         Box::pin(async move {
+            let _room =
+                self.cluster.large_documents.admit(cx, admitted_shards(shard_ref, &operation)).await?;
             match (self.dispatch(cx, shard_ref, found, operation).await, shard_ref) {
                 (Err(error), Some(shard_ref)) if error.code == Code::INDEX_NOT_FOUND => {
                     Err(self.cluster.names.confirm_missing_index(&shard_ref.record, error).boxed().await)
@@ -105,7 +107,10 @@ impl ShardService {
         shard: &'a ShardRef,
         command: &'a ScanCommand,
     ) -> BoxFuture<'a, Result<ScanReply>> {
-        Box::pin(self.reader.scan_here(cx, Some(shard), command))
+        Box::pin(async move {
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard]).await?;
+            self.reader.scan_here(cx, Some(shard), command).await
+        })
     }
 
     /// The same for a write.
@@ -115,7 +120,10 @@ impl ShardService {
         shard: &'a ShardRef,
         command: &'a WriteCommand,
     ) -> BoxFuture<'a, Result<WriteReply>> {
-        Box::pin(self.writer.write_here(cx, Some(shard), None, command))
+        Box::pin(async move {
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard]).await?;
+            self.writer.write_here(cx, Some(shard), None, command).await
+        })
     }
 
     /// The same for `findAndModify`.
@@ -125,7 +133,10 @@ impl ShardService {
         shard: &'a ShardRef,
         command: &'a FindAndModifyCommand,
     ) -> BoxFuture<'a, Result<FindAndModifyReply>> {
-        Box::pin(self.writer.find_and_modify_here(cx, Some(shard), None, command))
+        Box::pin(async move {
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard]).await?;
+            self.writer.find_and_modify_here(cx, Some(shard), None, command).await
+        })
     }
 
     /// All jobs but a scan are boxed, so that a short read does not copy a future with room for the largest job.
@@ -390,4 +401,31 @@ impl ShardService {
         };
         Ok(JointReply { others_applied: members.applied, outcome })
     }
+}
+
+/// The shards whose documents a client's operation reads. What such an operation asks of other shards, and what ends a transaction, must
+/// not wait for its room.
+fn admitted_shards<'a>(
+    shard_ref: Option<&ShardRef>,
+    operation: &'a Operation,
+) -> impl Iterator<Item = ShardId> + use<'a> {
+    use Operation::{Continue, Count, Distinct, FindAndModify, Joint, ReadStored, Scan, Seek, Write};
+    let reads_documents = matches!(
+        operation,
+        Write(_)
+            | FindAndModify(_)
+            | Scan(_)
+            | Continue { .. }
+            | Seek(_)
+            | Count(_)
+            | Distinct(_)
+            | Joint(_)
+            | ReadStored { .. }
+    );
+    let others = if let Joint(command) = operation { command.others.as_slice() } else { &[] };
+    shard_ref
+        .map(|own| own.shard)
+        .filter(|_| reads_documents)
+        .into_iter()
+        .chain(others.iter().map(|(shard, _)| *shard))
 }

@@ -177,6 +177,11 @@ impl MemoryBudget {
         self.shared.map(|shared| shared.bytes_max)
     }
 
+    /// How much more the process can take, as it is measured now.
+    pub fn free_bytes(self) -> usize {
+        self.shared.map_or(usize::MAX, |shared| shared.free_for(usize::MAX))
+    }
+
     /// How often a reservation was refused because the budget was exhausted.
     pub fn shortages(self) -> u64 {
         self.shared.map_or(0, |shared| shared.shortages.load(Ordering::Relaxed))

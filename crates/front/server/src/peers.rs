@@ -136,6 +136,14 @@ impl Service for PeerService {
         self.router.get().is_some_and(|router| router.has_hung_disk())
     }
 
+    fn await_memory(&self, bytes: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(router) = self.router.get() {
+                router.await_memory(usize::try_from(bytes).unwrap_or(usize::MAX)).await;
+            }
+        })
+    }
+
     fn handle(
         &self,
         from: NodeId,

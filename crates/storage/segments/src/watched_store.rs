@@ -127,6 +127,10 @@ impl Store for WatchedStore {
         self.store.set_compressors(compressors);
     }
 
+    fn largest_value(&self, shard: base::ShardId) -> usize {
+        self.store.largest_value(shard)
+    }
+
     fn lend_cache(&self, bytes: u64) {
         self.store.lend_cache(bytes);
     }

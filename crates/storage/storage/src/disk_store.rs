@@ -304,6 +304,10 @@ impl Store for DiskStore {
         }
     }
 
+    fn largest_value(&self, shard: base::ShardId) -> usize {
+        self.current.get().map_or(0, |store| store.largest_value(shard))
+    }
+
     fn lend_cache(&self, bytes: u64) {
         self.current.get().inspect(|store| store.lend_cache(bytes));
     }

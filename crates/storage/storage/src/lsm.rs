@@ -55,6 +55,7 @@ mod run_cursor;
 mod runs;
 mod salvage;
 mod sample;
+mod large_values;
 mod signal;
 mod spill;
 mod survey;
@@ -431,6 +432,10 @@ impl Store for LsmStore {
 
     fn set_compressors(&self, compressors: Compressors) {
         *self.shared.files.compressors.lock() = compressors;
+    }
+
+    fn largest_value(&self, shard: base::ShardId) -> usize {
+        self.shared.activity.large_values.largest(shard)
     }
 
     fn lend_cache(&self, bytes: u64) {

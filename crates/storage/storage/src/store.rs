@@ -205,6 +205,11 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
+    /// The size of the largest value of a shard that was written or read since the store was opened. 0 if all were small.
+    fn largest_value(&self, _shard: ShardId) -> usize {
+        0
+    }
+
     /// Leaves so many bytes of its cache to another cache, instead of those of the last call.
     fn lend_cache(&self, _bytes: u64) {}
 

@@ -14,6 +14,7 @@ pub mod failures;
 pub mod far_nodes;
 pub mod eval_contexts;
 mod first_use;
+pub mod large_documents;
 pub mod large_transactions;
 pub mod members;
 pub mod omissions;
@@ -72,6 +73,8 @@ pub struct Cluster {
     pub spawner: Arc<dyn Spawner>,
     /// The memory for this node's clients.
     pub memory: MemoryBudget,
+    /// Admits operations to shards with large documents.
+    pub large_documents: large_documents::LargeDocuments,
     /// Reads and changes the catalog.
     pub catalog: Arc<CatalogClient>,
     /// Lists the nodes of the cluster, and sends questions to them.
@@ -136,6 +139,7 @@ impl Cluster {
             contexts: EvalContexts::new(&options, boot),
             ids: IdSource::new(&options, catalog.clone(), boot),
             threads: Offloader::new(&options),
+            large_documents: large_documents::LargeDocuments::new(&options),
             clients: ClusterClients::new(&options, catalog.clone(), roster.clone(), builds.clone()),
             transactions: LargeTransactions::new(&options, catalog.clone(), roster.clone()),
             withheld: WithheldErrors::new(&options, catalog.clone(), roster.clone()),

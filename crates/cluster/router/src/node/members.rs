@@ -79,6 +79,11 @@ impl Router {
         self.controller.monitor.has_hung_disk()
     }
 
+    /// Waits briefly while this node lacks the memory for the copies of so many bytes.
+    pub async fn await_memory(&self, bytes: usize) {
+        self.cluster.large_documents.await_memory(bytes).await;
+    }
+
     /// The name of a node, as this node's copy of the catalog has it.
     pub fn node_name(&self, node: NodeId) -> Option<String> {
         self.cluster.roster.node_name(node)

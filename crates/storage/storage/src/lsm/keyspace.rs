@@ -155,6 +155,12 @@ impl Keyspace {
         self.current.read().version.memtables[0].bytes()
     }
 
+    /// Notes the size of a value that is written or read.
+    #[inline]
+    pub(super) fn note_size(&self, bytes: usize) {
+        self.activity.large_values.note(self.name.shard, bytes);
+    }
+
     /// Inserts a batch, and then shows it to new views. Returns the memory that it takes, and the memory that it frees. The caller
     /// holds `writing`.
     pub(super) fn insert(&self, batch: &KvBatch, applied: LogIndex) -> (u64, u64) {
@@ -173,6 +179,11 @@ impl Keyspace {
             });
         }
         bytes += version.memtables[0].insert(batch, sequence, &mut replaced);
+        for op in &batch.ops {
+            if let crate::KvOp::Put { value, .. } = op {
+                self.note_size(value.len());
+            }
+        }
         self.gaps.write().cut(batch);
         self.is_dirty.store(true, Ordering::Release);
         let mut current = self.current.write();

@@ -13,6 +13,7 @@ pub(super) struct Activity {
     /// The bytes of the memtables that only views keep.
     pub(super) pinned_bytes: AtomicU64,
     pub(super) tombstones_skipped: AtomicU64,
+    pub(super) large_values: super::large_values::LargeValues,
 }
 
 /// Wakes threads.

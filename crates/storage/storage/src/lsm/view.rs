@@ -82,7 +82,7 @@ impl View for LsmView {
         let hash = KeyHash::of(key);
         for run in &self.current.version.layers {
             if let Some(value) = run.get(key, hash).map_err(|fault| self.keyspace.note(fault))? {
-                return Ok(value);
+                return Ok(value.inspect(|value| self.keyspace.note_size(value.len())));
             }
         }
         Ok(None)
@@ -160,7 +160,7 @@ impl Cursor for LsmCursor {
         let Some(merge) = &mut self.merge else { return Ok(None) };
         let LsmView { keyspace, current } = &*self.view;
         live::advance(merge, keyspace, current).map_err(|fault| keyspace.note(fault))?;
-        Ok(merge.pair())
+        Ok(merge.pair().inspect(|pair| keyspace.note_size(pair.value.len())))
     }
 
     fn next_chunk(&mut self, pairs_max: usize, chunk: &mut Chunk) -> Result<()> {
