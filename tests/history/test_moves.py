@@ -581,3 +581,39 @@ def test_a_new_flag_does_not_hide_the_loss_of_another(db, other):
     copy = update(db, 2, {"$set": {"consent": True}})
     update(other, 1, {"$unset": {"active": 1}, "$set": {"migrated": True}})
     assert undo(db.client, [copy])["outcome"] == "nothing"
+
+
+def test_many_copies_of_a_text_stay_if_the_statements_have_also_marked_its_original(db, other):
+    choice = chosen(db, lambda db: (db.b.insert_many({"tag": "t1"} for _ in range(5)), update(db, 1, {"$set": {"copied": True}})))
+    update(other, 1, {"$set": {"tags": ["redacted"]}})
+    assert undo(db.client, 1, **choice)["withheld"] and db.b.count_documents({}) == 5
+
+
+def test_the_copy_of_a_number_stays_if_its_author_has_just_overwritten_it(db):
+    update(db, 1, {"$set": {"price": 99.5}})
+    assert undo(db.client, [update(db, 1, {"$set": {"was": 3.5}}, "b")])["outcome"] == "nothing"
+
+
+def test_an_original_that_the_statements_have_inserted_again_is_still_one(db, other):
+    def reload(db):
+        old = db.a.find_one(1)
+        db.b.insert_one({"price": old["price"]})
+        db.a.delete_one({"_id": 1})
+        db.a.insert_one(old | {"schema": 2})
+
+    choice = chosen(db, reload)
+    update(other, 1, {"$unset": {"price": 1}})
+    assert undo(db.client, 1, **choice)["withheld"] and db.b.distinct("price") == [3.5]
+
+
+def test_an_element_that_has_moved_within_its_array_stays(db):
+    update(db, 1, {"$set": {"tags.0": "new"}})
+    assert undo(db.client, [update(db, 1, {"$push": {"tags": {"former": "t1"}}})])["outcome"] == "nothing"
+
+
+def test_a_source_counts_although_it_equals_an_earlier_chosen_value(db, other):
+    statements = [update(db, 1, {"$set": {"cents": 500}}, "b")]
+    update(other, 2, {"$set": {"cost": 500}})
+    statements.append(update(db, 2, {"$set": {"cents": 50_000}}, "b"))
+    update(other, 2, {"$unset": {"cost": 1}})
+    assert undo(db.client, statements)["outcome"] == "nothing"

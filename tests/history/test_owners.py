@@ -103,3 +103,19 @@ def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, d
             owner.slot.people.delete_one({})
             assert undo(owner, last(owner.slot.people, 1))["reinserted"] == 1
             assert "secret" not in str(history(owner.slot.people, id=1))
+
+
+def test_an_undo_does_not_confirm_what_a_former_owner_has_deleted(processes):
+    node = Node(processes, PROGRAM, "single", ["--auth"]).start()
+    with node.connect() as first:
+        first.admin.command("createUser", "root", pwd="root", roles=["root"])
+    root = node.connect(username="root", password="root")
+    root.admin.command("setParameter", historyDropMinAgeSeconds=0)
+    root.slot.patients.insert_many([{"_id": 1, "mail": "alice@example.org"}, {"_id": 2}])
+    root.slot.patients.delete_one({"_id": 1})
+    root.drop_database("slot")
+    root.admin.command("createUser", "new", pwd="new", roles=OWNER)
+    new = node.connect(username="new", password="new")
+    new.slot.guesses.insert_one({"_id": 1, "mail": "alice@example.org"})
+    reply = undo(new, last(new.slot.guesses, 1), dryRun=True)
+    assert (reply["outcome"], reply["leftOut"]) == ("all", [])

@@ -142,7 +142,6 @@ pub(crate) fn router(
         memory: MemoryBudget::default(),
         spill: None,
         segments,
-        large_documents_bytes: usize::MAX,
     });
     if let Some(bytes) = world.options.staging_threshold() {
         router.set_staging_threshold(bytes);

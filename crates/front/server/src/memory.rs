@@ -36,17 +36,6 @@ pub(crate) fn unapplied_bytes(machine_bytes: u64) -> u64 {
         * flush_factor(machine_bytes)
 }
 
-/// The memory for operations on large documents: what the other budgets leave.
-pub(crate) fn large_documents_bytes(cache_bytes: u64, request_memory: u64) -> usize {
-    let machine_bytes = machine_memory_bytes();
-    let left = machine_bytes.saturating_sub(needed_bytes(machine_bytes, cache_bytes, request_memory));
-    usize::try_from(left.max(machine_bytes / 8)).unwrap_or(usize::MAX)
-}
-
-fn needed_bytes(machine_bytes: u64, cache_bytes: u64, request_memory: u64) -> u64 {
-    cache_bytes.saturating_add(request_memory).saturating_add(OTHER_BYTES * flush_factor(machine_bytes))
-}
-
 /// The limit for all memtables.
 pub(crate) fn memtable_bytes(machine_bytes: u64) -> u64 {
     (machine_bytes / 16).clamp(32 * MIB, storage::StoreOptions::default().memtable_bytes_max)
@@ -81,7 +70,8 @@ pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64
             "this node has only {request_memory} bytes for requests, so it will refuse many: give --request-memory a size such as 256MiB"
         ));
     }
-    let needed = needed_bytes(machine_bytes, cache_bytes, request_memory);
+    let needed =
+        cache_bytes.saturating_add(request_memory).saturating_add(OTHER_BYTES * flush_factor(machine_bytes));
     let (least, advice) = match machine_bytes < MACHINE_BYTES_MIN {
         true => (MACHINE_BYTES_MIN.max(needed), "give it more"),
         false => (needed, "give it more, or lower --cache-bytes or --request-memory"),

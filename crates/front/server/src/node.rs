@@ -117,10 +117,6 @@ impl Server {
             memory: ground.memory,
             spill: Some(spill),
             segments: engines.segments.clone(),
-            large_documents_bytes: crate::memory::large_documents_bytes(
-                ground.settings.cache_bytes,
-                ground.settings.request_memory,
-            ),
         });
         crate::scripts::host(&router, &ground.settings, ground.memory);
         described.get_or_init(|| Arc::downgrade(&router));

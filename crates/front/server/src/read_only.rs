@@ -84,10 +84,6 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         memory,
         spill: spill.ok().map(|files| files as _),
         segments,
-        large_documents_bytes: crate::memory::large_documents_bytes(
-            settings.cache_bytes,
-            settings.request_memory,
-        ),
     });
     crate::scripts::host(&router, &settings, memory);
     let files = FileLimits::claim()?;

@@ -121,7 +121,6 @@ impl Node {
             memory,
             spill: None,
             segments,
-            large_documents_bytes: usize::MAX,
         };
         let router = Router::new(options);
         let reconciling = tokio::spawn(futures::FutureExt::map(

@@ -96,7 +96,8 @@ impl Vicinity {
             () if self.authors.is_empty() || is_undo(past) => None,
             () if is_own && is_removal => Some(Weight::Own),
             () if !self.may_copy => (is_later && deletes_beside).then_some(Weight::IfText),
-            () if !is_later => (is_own || deletes_beside).then_some(Weight::IfText),
+            () if !is_later && is_own => Some(Weight::IfCopied),
+            () if !is_later => deletes_beside.then_some(Weight::IfText),
             () if is_own || is_removal => Some(Weight::Source),
             () => Some(Weight::IfCopied),
         };
@@ -149,14 +150,9 @@ struct Written(BTreeMap<Slot, u64>);
 
 impl Written {
     fn add(&mut self, slot: Slot, count: u64) {
-        if self.0.len() < WRITTEN_MAX {
+        if count > 0 && self.0.len() < WRITTEN_MAX {
             *self.0.entry(slot).or_default() += count;
         }
-    }
-
-    /// Notes that an undo has filled a slot again.
-    fn put_back(&mut self, slot: Slot, count: u64) {
-        self.0.entry(slot).and_modify(|written| *written += count);
     }
 
     /// Returns how many of so many losses are not excused.
@@ -171,8 +167,9 @@ impl Written {
 /// The documents that have got a value from the chosen statements, as far as they tell a copy from a constant.
 struct Copies {
     places: Vec<Place>,
-    /// When the first one has got it.
+    /// When the first one has got it, and when that statement had begun.
     time: Timestamp,
+    began: Timestamp,
 }
 
 #[derive(Default)]
@@ -181,8 +178,12 @@ struct Search {
     last: Timestamp,
     /// By the chosen statements.
     written: Written,
-    /// By other statements after the last chosen write, or after a chosen write of the same value.
+    /// What they have taken away. If they put it back, it is still old.
+    displaced: Written,
+    /// By other statements after the last chosen write.
     newer: Written,
+    /// By other statements before that, but after a chosen write of the same value. It is no original, but may be a source.
+    derived: Written,
     copies: BTreeMap<Scalar, Copies>,
     lost: BTreeMap<Slot, Lost>,
     /// The heaviest loss whose values are not known.
@@ -204,7 +205,7 @@ impl History {
         let passes = [
             Some(((vicinity.since, now), only_author, false)),
             vicinity.may_copy.then_some(((vicinity.since, vicinity.first), None, true)),
-            Some(((vicinity.first, now), None, !vicinity.may_copy)),
+            Some(((vicinity.first, now), None, !vicinity.may_copy && !vicinity.has_undo)),
         ];
         for (period, author, is_beside) in passes.into_iter().flatten() {
             let (user, application) = author.unzip();
@@ -220,13 +221,16 @@ impl History {
                 for past in
                     events.iter().filter(|past| !matches!(past.logged.event.change, Change::Insert(_)))
                 {
-                    if vicinity.weight(past, true).is_some() && !chooser.has(past) {
+                    if vicinity.weight(past, true).is_some()
+                        && !chooser.has(past)
+                        && !chooser.sight.is_former_event(past)
+                    {
                         suspects.insert(past.collection.id);
                         from = from.min(past.logged.position.time);
                     }
                 }
             }
-            losses = reader.into_losses().collections;
+            losses = chooser.sight.own_losses(reader.into_losses()).collections;
         }
         let catalog = self.cluster.catalog.copy();
         for (id, (collection, until)) in losses {
@@ -258,7 +262,8 @@ impl History {
         while search.unknown.as_ref().is_none_or(|loss| loss.weight < Weight::Own)
             && let Some(events) = reader.next(cx).await?
         {
-            events.iter().for_each(|past| search.add(chooser, vicinity, past));
+            let own = events.iter().filter(|past| !chooser.sight.is_former_event(past));
+            own.for_each(|past| search.add(chooser, vicinity, past));
             memory.set(search.bytes())?;
         }
         let known = search.lost.iter().filter(|(_, lost)| lost.count > 0);
@@ -267,8 +272,12 @@ impl History {
             // The conflicts must not tell the values of a collection that the client may not see.
             let is_seen = chooser.sight.may_see(&loss.collection.namespace);
             // A chosen statement that only sets a field back to an overwritten value has made no copy.
-            let is_set_back =
-                |slot| !loss.is_removal && loss.time < vicinity.first && search.written.0.contains_key(&slot);
+            let is_set_back = |slot: Slot| {
+                !loss.is_removal
+                    && loss.time < vicinity.first
+                    && !slot.is_in_array()
+                    && search.written.0.contains_key(&slot)
+            };
             let is_copied = is_seen
                 && value.is_some_and(|(slot, scalar)| {
                     !is_set_back(slot) && search.is_copied(vicinity, scalar, loss)
@@ -306,19 +315,27 @@ fn place_of(PastEvent { collection, logged }: &PastEvent) -> Option<Place> {
 
 impl Search {
     fn bytes(&self) -> usize {
-        WRITTEN_BYTES * (self.written.0.len() + self.newer.0.len())
+        WRITTEN_BYTES
+            * [&self.written, &self.displaced, &self.newer, &self.derived]
+                .iter()
+                .map(|own| own.0.len())
+                .sum::<usize>()
             + REMEMBERED_BYTES * (self.copies.len() + self.lost.len())
     }
 
     fn add_copies(&mut self, past: &PastEvent) {
         let (Some(place), time) = (place_of(past), past.logged.position.time) else { return };
         self.last = self.last.max(time);
+        let began = past.logged.event.stamp.as_ref().map_or(time, |stamp| stamp.began);
         for scalar in
             Balance::of(&Act::all_of(&past.logged.event)).gained().filter(|scalar| !scalar.is_common)
         {
             if self.copies.len() < REMEMBERED_MAX || self.copies.contains_key(&scalar) {
-                let Copies { places, .. } =
-                    self.copies.entry(scalar).or_insert(Copies { places: Vec::with_capacity(1), time });
+                let Copies { places, .. } = self.copies.entry(scalar).or_insert(Copies {
+                    places: Vec::with_capacity(1),
+                    time,
+                    began,
+                });
                 places.extend((places.len() <= COPIES_MAX && !places.contains(&place)).then_some(place));
             }
         }
@@ -336,9 +353,9 @@ impl Search {
         if chooser.has(past) {
             for (slot, (scalar, difference)) in acts.iter().flat_map(|act| by_slot(act, seed)) {
                 if difference < 0 {
-                    self.written.take(slot, difference.unsigned_abs());
+                    self.displaced.add(slot, self.written.take(slot, difference.unsigned_abs()));
                 } else if change.has_gained(scalar) {
-                    self.written.add(slot, difference.unsigned_abs());
+                    self.written.add(slot, self.displaced.take(slot, difference.unsigned_abs()));
                 }
             }
             return;
@@ -361,8 +378,7 @@ impl Search {
             for (slot, (scalar, difference)) in by_slot(act, seed) {
                 let count = difference.unsigned_abs();
                 if difference > 0 {
-                    let is_newer =
-                        time > self.last || self.copies.get(&scalar).is_some_and(|copies| copies.time < time);
+                    let is_derived = self.copies.get(&scalar).is_some_and(|copies| copies.time < time);
                     // An update that moves its document to another shard deletes and inserts it.
                     let is_return = |lost: &&mut Lost| {
                         lost.count > 0
@@ -370,16 +386,24 @@ impl Search {
                     };
                     match self.lost.get_mut(&slot).filter(is_return) {
                         Some(lost) => lost.count = lost.count.saturating_sub(count),
-                        None if is_by_undo && self.newer.0.contains_key(&slot) => {
-                            self.newer.put_back(slot, count)
+                        None if is_by_undo => {
+                            let all = [&mut self.newer, &mut self.derived, &mut self.written];
+                            all.into_iter()
+                                .filter_map(|own| own.0.get_mut(&slot))
+                                .take(1)
+                                .for_each(|written| *written += count);
                         }
-                        None if is_by_undo => self.written.put_back(slot, count),
-                        None if is_newer && change.has_gained(scalar) => self.newer.add(slot, count),
+                        None if !change.has_gained(scalar) => {}
+                        None if time > self.last => self.newer.add(slot, count),
+                        None if is_derived => self.derived.add(slot, count),
                         None => {}
                     }
                 // A value that has moved within its document is not lost. Two flags agree by chance.
                 } else if change.has_lost(scalar) || is_removal && scalar.is_common {
-                    let count = self.written.take(slot, self.newer.take(slot, count));
+                    let mut count = self.written.take(slot, self.newer.take(slot, count));
+                    if loss.as_ref().is_none_or(|loss| loss.weight < Weight::Source) {
+                        count = self.derived.take(slot, count);
+                    }
                     let counts = |loss: &&Loss| {
                         count > 0
                             && (is_removal || !scalar.is_common)
@@ -418,18 +442,18 @@ impl Search {
 
     /// Whether the statements have written a lost value elsewhere. A constant such as a status agrees by chance.
     fn is_copied(&self, vicinity: &Vicinity, scalar: Scalar, loss: &Loss) -> bool {
-        let Some(Copies { places, time }) = self.copies.get(&scalar) else {
+        let Some(Copies { places, time, began }) = self.copies.get(&scalar) else {
             // An imported file is still there, and an `updateMany` has few operands.
             return self.copies.len() >= REMEMBERED_MAX
                 && !scalar.is_common
                 && (vicinity.may_copy || vicinity.has_undo);
         };
-        let is_constant =
-            places.len() > COPIES_MAX && (scalar.is_number || vicinity.written.contains(&loss.place.0));
+        let is_constant = places.len() > COPIES_MAX
+            && (scalar.is_number || places.iter().any(|place| place.0 == loss.place.0));
         // `judge` sees what clients have done to the document of a copy since then.
         let is_judged =
             !loss.is_by_undo && loss.time > *time && *places == [loss.place] && loss.weight < Weight::Own;
-        let is_too_early = loss.is_by_undo && loss.time < *time;
+        let is_too_early = loss.is_by_undo && loss.time <= *began;
         !(is_constant || is_judged || is_too_early || scalar.is_number && loss.weight == Weight::IfText)
     }
 }

@@ -129,7 +129,18 @@ impl Balance {
 }
 
 /// The hash of a document, one of its fields, and a scalar there. An array counts as one field.
-pub(super) type Slot = u64;
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot(u64);
+
+impl Slot {
+    fn new(hash: u64, is_in_array: bool) -> Slot {
+        Slot(hash << 1 | u64::from(is_in_array))
+    }
+
+    pub(super) fn is_in_array(self) -> bool {
+        self.0 & 1 == 1
+    }
+}
 
 /// By how much an act has changed the number of scalars in each slot. `document` is a hash that stands for its document.
 pub(super) fn by_slot(act: &Act, document: u64) -> BTreeMap<Slot, (Scalar, i64)> {
@@ -147,7 +158,10 @@ pub(super) fn by_slot(act: &Act, document: u64) -> BTreeMap<Slot, (Scalar, i64)>
             let place = |name| (if is_in_array { field } else { inner(field, name) }, is_in_array);
             fields(nested).for_each(|own| add(slots, &own, place(own.name), sign));
         } else if let Some(scalar) = value.decode().map(|value| Scalar::of(&value)) {
-            slots.entry(inner(field, &scalar.hash.to_le_bytes())).or_insert((scalar, 0)).1 += sign;
+            slots
+                .entry(Slot::new(inner(field, &scalar.hash.to_le_bytes()), is_in_array))
+                .or_insert((scalar, 0))
+                .1 += sign;
         }
     }
     let mut slots = BTreeMap::new();

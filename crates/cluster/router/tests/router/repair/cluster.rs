@@ -146,7 +146,6 @@ impl Cluster {
             spawner: process.clone(),
             memory: MemoryBudget::new(100 << 20),
             spill: None,
-            large_documents_bytes: usize::MAX,
             segments: router::open_segments(&(process.store.clone() as _), None, 0, MemoryBudget::default()),
         });
         process.spawn(router.keep_reconciled());
