@@ -28,6 +28,7 @@ fn unlogged(evidence: &Evidence) -> Option<Finding> {
     let names: Vec<&str> = documents(&evidence.health, "collections")
         .filter(|collection| collection.get_bool("unlogged").unwrap_or(false))
         .map(|collection| text(collection, "name"))
+        .filter(|name| !is_of_restore(name))
         .collect();
     (!names.is_empty()).then(|| {
         Finding::warning(
@@ -37,12 +38,14 @@ fn unlogged(evidence: &Evidence) -> Option<Finding> {
     })
 }
 
+fn is_of_restore(name: &str) -> bool {
+    name.split_once('.').is_some_and(|(_, own)| own.starts_with(RESTORE_PREFIX))
+}
+
 /// The cluster cannot tell whether the command still runs.
 fn unfinished_restore(evidence: &Evidence) -> Option<Finding> {
     let names = documents(&evidence.health, "collections").map(|collection| text(collection, "name"));
-    let is_temporary =
-        |name: &&str| name.split_once('.').is_some_and(|(_, own)| own.starts_with(RESTORE_PREFIX));
-    let names = Vec::from_iter(names.filter(is_temporary));
+    let names = Vec::from_iter(names.filter(|name| is_of_restore(name)));
     (!names.is_empty()).then(|| {
         Finding::warning(
             format!("A restore has not completed, and keeps its work in {}.", listed(&names)),
