@@ -45,6 +45,8 @@ pub(crate) struct Client {
     pub(crate) has_checked_numbers: AtomicBool,
     /// Whether it has sent such a number.
     pub(crate) has_written: AtomicBool,
+    /// Whether its last command has waited for new data.
+    pub(crate) is_tailing: AtomicBool,
     /// See [`Client::is_load_balanced`].
     load_balanced: AtomicBool,
     /// What these users may do.
@@ -117,6 +119,7 @@ impl Client {
             streamed_topology: Mutex::default(),
             gossiped: AtomicU64::new(0),
             refused_gossip: Mutex::default(),
+            is_tailing: AtomicBool::new(false),
             has_written: AtomicBool::new(false),
             has_checked_numbers: AtomicBool::new(false),
             load_balanced: AtomicBool::new(false),

@@ -108,6 +108,7 @@ pub(crate) async fn run(
     }
     let now = state.clock.monotonic();
     let mut elapsed = now.since(started);
+    client.is_tailing.store(offload.data_wait().is_some(), std::sync::atomic::Ordering::Relaxed);
     match offload.data_wait() {
         // What is left would only dilute the latencies of other reads.
         Some(waited) => elapsed = elapsed.saturating_sub(waited),

@@ -10,6 +10,7 @@
 //!
 //! Always holds: all other commands are served until the last phase. A phase ends early when clients have stopped sending work.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -62,12 +63,14 @@ fn is_in_use(state: &WireState) -> bool {
         || state.backend.open_transactions().iter().any(|open| state.clients.get(open.connection).is_some())
 }
 
-/// Whether the client runs a read or a write. A change stream never ends, and resumes on another node.
+/// Whether the client runs a read or a write. A change stream or a tailable cursor never ends.
 fn is_working(state: &WireState, client: &Client) -> bool {
     let Some((name, cursor)) = client.running.lock().command.as_ref().map(|own| (own.name, own.cursor()))
     else {
         return false;
     };
     command::find(name).is_some_and(|spec| matches!(spec.latency, LatencyKind::Read | LatencyKind::Write))
-        && cursor.is_none_or(|cursor| state.backend.cursor_watch(cursor).is_none())
+        && cursor.is_none_or(|cursor| {
+            !client.is_tailing.load(Ordering::Relaxed) && state.backend.cursor_watch(cursor).is_none()
+        })
 }
