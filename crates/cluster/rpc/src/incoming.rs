@@ -1,7 +1,7 @@
 //! Receives the frames of one stream from another node, and sends the replies to its requests.
 //!
 //! `server` creates one for every stream. Always holds:
-//! - Raft messages are passed on in order and do not wait for requests.
+//! - Raft messages are passed on in order, and do not wait for the execution of requests. A large frame may wait briefly for memory.
 //! - A request that exceeds the peer's limit is refused before it is executed.
 //! - A request is cancelled when the peer cancels it or the stream ends. Its reply is then dropped.
 

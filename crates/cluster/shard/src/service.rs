@@ -89,8 +89,13 @@ impl ShardService {
     ) -> BoxFuture<'a, Result<OperationReply>> {
         // Boxed, like other large futures with many callers: the compiler would check all of it again for each of them.
         Box::pin(async move {
-            let _room =
-                self.cluster.large_documents.admit(cx, admitted_shards(shard_ref, &operation)).await?;
+            let is_write = !operation.statements().is_empty()
+                || matches!(operation, Operation::Joint(_)) && !operation.is_query();
+            let _room = self
+                .cluster
+                .large_documents
+                .admit(cx, admitted_shards(shard_ref, &operation), is_write)
+                .await?;
             match (self.dispatch(cx, shard_ref, found, operation).await, shard_ref) {
                 (Err(error), Some(shard_ref)) if error.code == Code::INDEX_NOT_FOUND => {
                     Err(self.cluster.names.confirm_missing_index(&shard_ref.record, error).boxed().await)
@@ -108,7 +113,7 @@ impl ShardService {
         command: &'a ScanCommand,
     ) -> BoxFuture<'a, Result<ScanReply>> {
         Box::pin(async move {
-            let _room = self.cluster.large_documents.admit(cx, [shard.shard]).await?;
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard], false).await?;
             self.reader.scan_here(cx, Some(shard), command).await
         })
     }
@@ -121,7 +126,7 @@ impl ShardService {
         command: &'a WriteCommand,
     ) -> BoxFuture<'a, Result<WriteReply>> {
         Box::pin(async move {
-            let _room = self.cluster.large_documents.admit(cx, [shard.shard]).await?;
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard], true).await?;
             self.writer.write_here(cx, Some(shard), None, command).await
         })
     }
@@ -134,7 +139,7 @@ impl ShardService {
         command: &'a FindAndModifyCommand,
     ) -> BoxFuture<'a, Result<FindAndModifyReply>> {
         Box::pin(async move {
-            let _room = self.cluster.large_documents.admit(cx, [shard.shard]).await?;
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard], true).await?;
             self.writer.find_and_modify_here(cx, Some(shard), None, command).await
         })
     }
@@ -404,28 +409,27 @@ impl ShardService {
 }
 
 /// The shards whose documents a client's operation reads. What such an operation asks of other shards, and what ends a transaction, must
-/// not wait for its room.
+/// not wait for room.
 fn admitted_shards<'a>(
     shard_ref: Option<&ShardRef>,
     operation: &'a Operation,
 ) -> impl Iterator<Item = ShardId> + use<'a> {
     use Operation::{Continue, Count, Distinct, FindAndModify, Joint, ReadStored, Scan, Seek, Write};
-    let reads_documents = matches!(
-        operation,
+    let others: Option<&[_]> = match operation {
+        Joint(command) => Some(&command.others),
+        // A tailable cursor mostly sleeps.
+        Scan(command) => {
+            command.tail_wait_ms.is_none().then(|| command.others.as_deref().unwrap_or_default())
+        }
         Write(_)
-            | FindAndModify(_)
-            | Scan(_)
-            | Continue { .. }
-            | Seek(_)
-            | Count(_)
-            | Distinct(_)
-            | Joint(_)
-            | ReadStored { .. }
-    );
-    let others = if let Joint(command) = operation { command.others.as_slice() } else { &[] };
-    shard_ref
-        .map(|own| own.shard)
-        .filter(|_| reads_documents)
-        .into_iter()
-        .chain(others.iter().map(|(shard, _)| *shard))
+        | FindAndModify(_)
+        | Continue { .. }
+        | Seek(_)
+        | Count(_)
+        | Distinct(_)
+        | ReadStored { .. } => Some(&[]),
+        _ => None,
+    };
+    let own = shard_ref.map(|own| own.shard).filter(|_| others.is_some());
+    own.into_iter().chain(others.unwrap_or_default().iter().map(|(shard, _)| *shard))
 }

@@ -8,7 +8,7 @@
 //! - A part of the budget is only for reservations up to [`SMALL_BYTES`]. Clients with large requests cannot keep others from
 //!   small ones.
 //! - What could be on disk leaves half of the budget to what cannot ([`Reservation::set_spillable`]).
-//! - A refusal advises a retry only if the operation would have got the memory without the others.
+//! - A refusal advises a retry only if the operation would have got the memory without the others, or if the process is full.
 //! - A large reservation also needs memory that the process really has left ([`MemoryBudget::within`]).
 
 use std::collections::BTreeMap;
@@ -100,7 +100,9 @@ impl Shared {
     /// Whether the process can take `more`, and the copies of all that is reserved. An operation that is alone needs no room for
     /// copies, so that the largest message can pass on the smallest node.
     fn has_room(&self, ledger: &Ledger, account: MemoryAccount, more: usize, free: usize) -> bool {
-        let is_alone = ledger.total - ledger.of(account) <= self.bytes_max / PARTS / 2;
+        // The writes of its transaction are on the node's account.
+        let own = ledger.of(account) + ledger.of(MemoryAccount::default());
+        let is_alone = ledger.total.saturating_sub(own) <= self.bytes_max / PARTS / 2;
         let copies = ledger.total.saturating_add(more).saturating_mul(COPIES).min(COPIES_BYTES_MAX);
         more.saturating_add(if is_alone { 0 } else { copies }) <= free
     }

@@ -87,9 +87,16 @@ pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64
 
 /// Memory available to this process: that of the machine, or the limit of its control group.
 pub(crate) fn machine_memory_bytes() -> u64 {
-    static OF_MACOS: LazyLock<Option<u64>> = LazyLock::new(|| macos_number("hw.memsize"));
-    let machine = kib_line(&read("/proc/meminfo"), "MemTotal:").or(*OF_MACOS).unwrap_or(1 << 30);
+    // For a later read that fails, and for other systems.
+    static FIRST: LazyLock<u64> =
+        LazyLock::new(|| total_bytes().or_else(|| macos_number("hw.memsize")).unwrap_or(1 << 30));
+    let first = *FIRST;
+    let machine = total_bytes().unwrap_or(first);
     machine.min(crate::cgroup::memory_limit("/".as_ref()).unwrap_or(u64::MAX))
+}
+
+fn total_bytes() -> Option<u64> {
+    kib_line(&read("/proc/meminfo"), "MemTotal:")
 }
 
 /// A size in the status of this process, such as `VmRSS:`.

@@ -155,7 +155,8 @@ pub fn voters_max(catalog: &Catalog, shard: ShardId) -> usize {
 }
 
 /// The next step towards the `wanted` state, or `None` if the group has reached it or must wait for learners. No step
-/// leaves fewer voters, or fewer replicas with the group's data, than both the current and the wanted state have. There
+/// leaves fewer voters, or fewer replicas with the group's data, than both the current and the wanted state have. Of the catalog,
+/// only as many replicas as vote are wanted in this sense. There
 /// is one additional voter only when no current voter stays, because the leader needs another voter to transfer its
 /// role to. A group gets fewer voters only if most of those respond.
 pub fn next_step(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<Step> {

@@ -1,90 +1,170 @@
-//! Limits how many operations work on shards with large documents at a time (`docs/decisions/021-memory-budget.md`).
+//! Admits operations to shards with large documents by the memory that the process has left (`docs/decisions/021-memory-budget.md`).
 //!
-//! A small request can read, change and copy such a document, and its size is known only when it is in memory. So each operation on
-//! such a shard counts as if it met the largest document.
+//! A small request can read, change and copy such a document, and its size is known only when it is in memory. So each operation on such
+//! a shard claims room for the largest one. A claim ends with its operation, or when the measurement must have caught up with it.
 //!
-//! Always holds: operations are admitted in their order, and one always fits. Those on other shards never wait.
+//! Always holds: operations are admitted in their order. Those on other shards never wait, and neither does any while memory is plentiful.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Code, Error, HybridClock, MemoryBudget, Result, ShardId};
+use base::{Code, Error, MemoryBudget, Result, ShardId};
 use futures::FutureExt;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::options::RouterOptions;
 use crate::{Host, OperationContext};
 
-/// A document is in memory about so many times: stored, changed, in the entry or the reply, and in a message.
-const COPIES: usize = 4;
-/// The memory that one permit stands for.
-const UNIT_BYTES: usize = 64 * 1024;
-/// An admitted operation may be waiting for a transaction whose next statement waits here.
+/// So many copies of a document are in memory while it is read: stored, decompressed, in the reply, and in a message.
+const READ_COPIES: usize = 4;
+/// A write has them of the old and of the new version.
+const WRITE_COPIES: usize = 2 * READ_COPIES;
+/// The time in which memory is taken, and in which that of a passing write is free again.
+const SETTLING: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(10);
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Memory that is still taken after so long is not that of passing writes.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
-const MEMORY_LOOK_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The room for operations on shards with large documents.
+/// See the module's comment.
 pub struct LargeDocuments {
     host: Arc<Host>,
-    clock: Arc<HybridClock>,
+    room: Room,
+}
+
+/// Ends the claim of an operation when it is dropped.
+pub struct Claim<'a> {
+    room: &'a Room,
+    id: u64,
+}
+
+#[derive(Default)]
+struct Room {
     memory: MemoryBudget,
-    units: u32,
-    room: Semaphore,
+    /// Held by the first operation that waits.
+    queue: tokio::sync::Mutex<()>,
+    claims: Mutex<Claims>,
+    released: Notify,
+    /// Whether waiting has freed nothing, so that the next ones need not try it.
+    is_settled: AtomicBool,
+}
+
+#[derive(Default)]
+struct Claims {
+    count: u64,
+    /// The id, the time and the bytes of each, oldest first.
+    open: VecDeque<(u64, Instant, usize)>,
 }
 
 impl LargeDocuments {
     pub(super) fn new(options: &RouterOptions) -> LargeDocuments {
-        let units = u32::try_from(options.large_documents_bytes / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
-        let (host, room) = (Arc::clone(&options.host), Semaphore::new(units as usize));
-        LargeDocuments { clock: Arc::clone(host.clock()), host, memory: options.memory, units, room }
+        LargeDocuments {
+            host: Arc::clone(&options.host),
+            room: Room { memory: options.memory, ..Room::default() },
+        }
     }
 
-    /// Waits until an operation on these shards has room, which it keeps with the permit. Fails with `ExceededMemoryLimit` (146).
+    /// Waits until an operation on these shards has room. Fails with `ExceededMemoryLimit` (146).
     #[inline]
     pub async fn admit(
         &self,
         cx: &OperationContext,
         shards: impl IntoIterator<Item = ShardId>,
-    ) -> Result<Option<SemaphorePermit<'_>>> {
-        match shards.into_iter().map(|shard| self.host.store().largest_value(shard)).max() {
-            None | Some(0) => Ok(None),
-            Some(bytes) => self.wait(cx, bytes).boxed().await.map(Some),
-        }
+        is_write: bool,
+    ) -> Result<Option<Claim<'_>>> {
+        let largest = shards.into_iter().map(|shard| self.host.store().largest_value(shard)).max();
+        let Some(largest) = largest.filter(|bytes| *bytes > 0) else { return Ok(None) };
+        let admitted = async {
+            tokio::select! {
+                biased;
+                claim = self.room.claim(largest * if is_write { WRITE_COPIES } else { READ_COPIES }) => claim,
+                reason = cx.cancelled(self.host.clock()) => Err(reason.error()),
+            }
+        };
+        admitted.boxed().await.map(Some)
     }
 
-    /// Waits briefly while the process lacks the memory for the copies of so many bytes.
+    /// Waits briefly while the process lacks the memory for the copies of a message of this size.
     pub async fn await_memory(&self, bytes: usize) {
-        let end = tokio::time::Instant::now() + MEMORY_WAIT_MAX;
-        while bytes > base::memory::SMALL_BYTES
-            && self.memory.free_bytes() < bytes.saturating_mul(COPIES)
-            && tokio::time::Instant::now() < end
-        {
-            tokio::time::sleep(MEMORY_LOOK_INTERVAL).await;
+        let (room, began) = (&self.room, Instant::now());
+        while !room.has_settled(room.memory.free_bytes() >= bytes.saturating_mul(READ_COPIES), began) {
+            sleep(LOOK_INTERVAL).await;
         }
     }
+}
 
-    async fn wait(&self, cx: &OperationContext, bytes: usize) -> Result<SemaphorePermit<'_>> {
-        let units =
-            u32::try_from(bytes * COPIES / UNIT_BYTES).map_or(self.units, |units| units.min(self.units));
-        tokio::select! {
-            biased;
-            permit = self.room.acquire_many(units) => {
-                // A change of a document has its old and its new version.
-                self.await_memory(2 * bytes).await;
-                Ok(permit.expect("it is never closed"))
+impl Room {
+    async fn claim(&self, bytes: usize) -> Result<Claim<'_>> {
+        let admitted = async {
+            let (_first, began) = (self.queue.lock().await, Instant::now());
+            loop {
+                let (claimed, free) = (self.claimed_bytes(), self.memory.free_bytes());
+                let is_enough = free >= claimed.saturating_add(bytes);
+                // An operation that is alone seldom meets the largest document in all of its copies.
+                if claimed == 0 && self.has_settled(is_enough, began) && free >= bytes / 2 || is_enough {
+                    let mut claims = self.claims.lock();
+                    let id = claims.count;
+                    claims.count += 1;
+                    claims.open.push_back((id, Instant::now(), bytes));
+                    return Claim { room: self, id };
+                }
+                let _ = timeout(LOOK_INTERVAL, self.released.notified()).await;
             }
-            reason = cx.cancelled(&self.clock) => Err(reason.error()),
-            () = tokio::time::sleep(WAIT_MAX) => {
-                let message = format!(
-                    "This node has no memory for more operations on collections with documents of {} MiB. Retry in a moment, or give \
-                     the node more memory",
-                    bytes.div_ceil(1 << 20)
-                );
-                Err(Error::new(Code::EXCEEDED_MEMORY_LIMIT, message))
-            }
-        }
+        };
+        timeout(WAIT_MAX, admitted).await.map_err(|_| {
+            let message = "A node has no memory for more operations on this collection, which has large values. Other shards may have \
+                           executed their parts. Send fewer such operations at a time, or give the node more memory";
+            Error::new(Code::EXCEEDED_MEMORY_LIMIT, message)
+        })
+    }
+
+    fn claimed_bytes(&self) -> usize {
+        let open = &mut self.claims.lock().open;
+        while open.pop_front_if(|(_, time, _)| time.elapsed() >= SETTLING).is_some() {}
+        open.iter().map(|(.., bytes)| bytes).sum()
+    }
+
+    /// Whether a wait for memory is over, because there is enough or no more will come.
+    fn has_settled(&self, is_enough: bool, began: Instant) -> bool {
+        let is_settled =
+            !is_enough && (self.is_settled.load(Ordering::Relaxed) || began.elapsed() >= SETTLING);
+        self.is_settled.store(is_settled, Ordering::Relaxed);
+        is_enough || is_settled
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.room.claims.lock().open.retain(|(id, ..)| *id != self.id);
+        self.room.released.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_operation_waits_only_for_young_claims_and_once_for_memory() {
+        let room = Room { memory: MemoryBudget::within(0, || 100 * MIB), ..Room::default() };
+        let wait = async |mib| {
+            let began = Instant::now();
+            (room.claim(mib * MIB).await, began.elapsed())
+        };
+        let ((first, at_once), (_second, also)) = (wait(50).await, wait(50).await);
+        assert!(first.is_ok() && at_once + also == Duration::ZERO);
+        drop(first);
+        assert_eq!(wait(50).await.1, Duration::ZERO);
+        assert_eq!(wait(60).await.1, SETTLING, "the second one still runs, and is measured by now");
+        assert_eq!([wait(150).await.1, wait(150).await.1], [SETTLING, Duration::ZERO]);
+        let (refused, waited) = wait(300).await;
+        assert_eq!(
+            (refused.err().map(|error| error.code), waited),
+            (Some(Code::EXCEEDED_MEMORY_LIMIT), WAIT_MAX)
+        );
     }
 }

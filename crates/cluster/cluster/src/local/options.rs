@@ -26,8 +26,6 @@ pub struct RouterOptions {
     pub spawner: Arc<dyn Spawner>,
     /// The memory for this node's clients.
     pub memory: MemoryBudget,
-    /// The memory for operations on shards with large documents, which no reservation counts.
-    pub large_documents_bytes: usize,
     /// Where pipelines put what exceeds the memory of their stages. Without it, they fail.
     pub spill: Option<&'static dyn SpillArea>,
     /// The segments of search indexes ([`super::search_indexes::open_segments`]).

@@ -9,7 +9,7 @@ use base::ShardId;
 use parking_lot::RwLock;
 
 /// Smaller values are not noted.
-const LARGE_BYTES: usize = 256 * 1024;
+const LARGE_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct LargeValues {

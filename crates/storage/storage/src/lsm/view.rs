@@ -188,13 +188,15 @@ impl Cursor for LsmCursor {
         }
         let (runs, hash) = (&self.view.current.version.layers, KeyHash::of(key));
         if let Some(value) = self.prefetched.take(key, hash) {
-            return Ok(value);
+            return Ok(value.inspect(|value| self.view.keyspace.note_size(value.len())));
         }
         self.lookups.resize_with(runs.len(), RunLookup::default);
         for (number, (run, lookup)) in runs.iter().zip(&mut self.lookups).enumerate() {
             let hash = (number + 1 < runs.len()).then_some(hash);
             if let Some(value) = lookup.get(run, key, hash).map_err(|fault| self.view.keyspace.note(fault))? {
-                return Ok(value.inspect(|value| warm_value(value)));
+                return Ok(value
+                    .inspect(|value| warm_value(value))
+                    .inspect(|value| self.view.keyspace.note_size(value.len())));
             }
         }
         Ok(None)
