@@ -617,3 +617,27 @@ def test_a_source_counts_although_it_equals_an_earlier_chosen_value(db, other):
     statements.append(update(db, 2, {"$set": {"cents": 50_000}}, "b"))
     update(other, 2, {"$unset": {"cost": 1}})
     assert undo(db.client, statements)["outcome"] == "nothing"
+
+
+def test_an_unset_in_the_elements_of_an_array_counts_beside_a_set(db, other):
+    update(other, 1, {"$set": {"items": [{"sku": "A", "price": 12.5}]}})
+    computed = update(db, 1, {"$set": {"cents": 1250}}, "b")
+    update(other, 1, {"$unset": {"items.$[].price": 1}, "$set": {"items.$[].schema": 2}})
+    assert undo(db.client, [computed])["outcome"] == "nothing"
+
+
+def test_a_drop_counts_although_the_statements_have_created_the_collection(db, other):
+    def deploy(db):
+        db.inbox.create_index("k")
+        other.inbox.insert_one({"order": "two pianos"})
+        db.b.insert_many(db.inbox.find())
+
+    choice = chosen(db, deploy)
+    other.inbox.drop()
+    assert undo(db.client, 1, application=application(db.client), partial=True, **choice)["withheld"] and db.b.distinct("order") == ["two pianos"]
+
+
+def test_a_copy_stays_if_the_earlier_delete_of_its_original_is_forgotten(db, other):
+    db.b.insert_one(db.a.find_one_and_delete({"_id": 1}))
+    history(other.a, forget=True)
+    assert undo(db.client, [last(db.b, 1)])["outcome"] == "nothing"

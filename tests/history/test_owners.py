@@ -119,3 +119,19 @@ def test_an_undo_does_not_confirm_what_a_former_owner_has_deleted(processes):
     new.slot.guesses.insert_one({"_id": 1, "mail": "alice@example.org"})
     reply = undo(new, last(new.slot.guesses, 1), dryRun=True)
     assert (reply["outcome"], reply["leftOut"]) == ("all", [])
+
+
+def test_a_copy_stays_after_the_drop_of_its_source_although_the_user_has_changed_since(processes):
+    node = Node(processes, PROGRAM, "single", ["--auth"]).start()
+    with node.connect() as first:
+        first.admin.command("createUser", "root", pwd="root", roles=["root"])
+    root = node.connect(username="root", password="root")
+    root.admin.command("createUser", "mover", pwd="first", roles=[*OWNER, {"role": "dbOwner", "db": "source"}])
+    mover = node.connect(username="mover", password="first")
+    mover.source.people.insert_one({"_id": 1, "name": "Ada"})
+    mover.slot.people.insert_many(mover.source.people.find())
+    mover.drop_database("source")
+    root.admin.command("updateUser", "mover", pwd="second")
+    mover = node.connect(username="mover", password="second")
+    reply = undo(mover, last(mover.slot.people, 1))
+    assert reply["outcome"] == "nothing" and "source" not in str(reply)

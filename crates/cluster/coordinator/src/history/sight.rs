@@ -17,6 +17,8 @@ const SEE: ActionSet = actions("find psdbHistory");
 /// What it needs to take them back, besides the actions of the writes that this takes.
 const UNDO: ActionSet = actions("find psdbHistory psdbUndo");
 
+const HIDDEN: &str = "a collection that you may not see";
+
 /// See the module's comment.
 #[derive(Clone)]
 pub(super) struct Sight {
@@ -79,15 +81,25 @@ impl Sight {
 
     /// The name of a collection for a message.
     pub(super) fn shown(&self, name: &Namespace) -> String {
-        if self.may_see(name) { name.full_name() } else { "a collection that you may not see".to_owned() }
+        if self.may_see(name) { name.full_name() } else { HIDDEN.to_owned() }
     }
 
-    /// The same for a statement that has changed this collection.
-    pub(super) fn shown_statement(&self, statement: Option<StatementId>, name: &Namespace) -> String {
+    /// Whether the client may know what has happened to a collection at that time.
+    pub(super) fn knows(&self, name: &Namespace, time: Timestamp) -> bool {
+        self.may_see(name) && !self.is_former(name, time)
+    }
+
+    /// The statement that has changed a collection at that time, and the collection, for a message.
+    pub(super) fn shown_change(
+        &self,
+        statement: Option<StatementId>,
+        name: &Namespace,
+        time: Timestamp,
+    ) -> (String, String) {
         match statement {
-            _ if !self.may_see(name) => "a statement".to_owned(),
-            Some(id) => format!("the statement {id}"),
-            None => "a command without a history".to_owned(),
+            _ if !self.knows(name, time) => ("a statement".to_owned(), HIDDEN.to_owned()),
+            Some(id) => (format!("the statement {id}"), name.full_name()),
+            None => ("a command without a history".to_owned(), name.full_name()),
         }
     }
 

@@ -142,6 +142,16 @@ impl Journal {
         sight: &Sight,
         since: Timestamp,
     ) -> Result<Journal> {
+        Journal::read_hiding(changes, sight, since, Timestamp::from_u64(u64::MAX)).await
+    }
+
+    /// The same with what former owners have done from `hidden_until` on. The caller must not show that.
+    pub(super) async fn read_hiding(
+        changes: &ChangeStreams,
+        sight: &Sight,
+        since: Timestamp,
+        hidden_until: Timestamp,
+    ) -> Result<Journal> {
         let (from, catalog) = (events_from(since), Arc::default());
         let mut journal = Journal {
             entries: Vec::new(),
@@ -159,7 +169,9 @@ impl Journal {
             journal.add_drop(Object::Collection(id), &name, kept);
         }
         for Entry { time, moves, alterations, .. } in &mut journal.entries {
-            let is_former = |name: &Namespace| sight.is_former(name, *time) && sight.may_see(name);
+            let is_former = |name: &Namespace| {
+                *time < hidden_until && sight.is_former(name, *time) && sight.may_see(name)
+            };
             moves.retain(|moved| !moved.names().any(is_former));
             alterations.retain(|(_, name, _)| !is_former(name));
         }

@@ -73,13 +73,14 @@ impl Arrangement<'_> {
     /// that is newer than the last of them.
     async fn find_steps(&self, vicinity: &Vicinity, now: Timestamp, missing: &mut Missing) -> Result<()> {
         let (changes, sight) = (&self.history.changes, &self.chooser.sight);
-        let journal = Journal::read(changes, sight, vicinity.since).await?;
+        let journal = Journal::read_hiding(changes, sight, vicinity.since, vicinity.first).await?;
         let (traces, is_here) =
             (traces(&journal.entries), |name: &Namespace| vicinity.databases.contains(&name.database));
         let chosen =
             self.journal.entries.iter().flat_map(|entry| &entry.moves).filter(|moved| moved.is_chosen);
-        let made_or_dropped =
-            BTreeSet::from_iter(chosen.filter(|moved| moved.names().count() < 2).map(|moved| moved.object));
+        let made_or_dropped = BTreeSet::from_iter(
+            chosen.filter(|moved| moved.names().count() < 2 && !moved.is_creation).map(|moved| moved.object),
+        );
         // Only a chosen undo can have made another undo's removal possible.
         let counts = |entry: &&Entry| match entry.stamp.as_ref().filter(|_| entry.is_undo()) {
             Some(stamp) => {
@@ -103,14 +104,20 @@ impl Arrangement<'_> {
             };
             for name in dropped.filter_map(|moved| moved.from.as_ref()).chain(altered(Alteration::Capped)) {
                 if is_own || is_later && (vicinity.may_copy || is_here(name)) {
-                    let who = sight.shown_statement(entry.stamp.as_ref().map(|stamp| stamp.statement), name);
-                    let cause =
-                        format!("{who} has dropped or replaced {}, and is not chosen", sight.shown(name));
+                    let (who, name) = sight.shown_change(
+                        entry.stamp.as_ref().map(|stamp| stamp.statement),
+                        name,
+                        entry.time,
+                    );
+                    let cause = format!("{who} has dropped or replaced {name}, and is not chosen");
                     missing.add(cause, is_own && is_later);
                 }
             }
             for name in altered(Alteration::Unlogged).filter(|name| is_here(name)) {
-                missing.add(format!("{} had no change log for a while", sight.shown(name)), false);
+                missing.add(
+                    format!("{} had no change log for a while", sight.shown_change(None, name, entry.time).1),
+                    false,
+                );
             }
         }
         let unlogged = journal.catalog.active().filter(|record| {

@@ -199,6 +199,10 @@ impl History {
         now: Timestamp,
         missing: &mut Missing,
     ) -> Result<()> {
+        // What a former owner of a database has lost since the statements began may be their source. It counts, and stays secret.
+        let is_relevant = |past: &&PastEvent| {
+            past.logged.position.time >= vicinity.first || !chooser.sight.is_former_event(past)
+        };
         // Outlines are cheap, and tell which collections must be read: first those of the authors, then those of anybody.
         let only_author = vicinity.authors.first().filter(|_| vicinity.authors.len() == 1).cloned();
         let (mut suspects, mut losses, mut from) = (BTreeSet::new(), BTreeMap::new(), vicinity.first);
@@ -221,26 +225,27 @@ impl History {
                 for past in
                     events.iter().filter(|past| !matches!(past.logged.event.change, Change::Insert(_)))
                 {
-                    if vicinity.weight(past, true).is_some()
-                        && !chooser.has(past)
-                        && !chooser.sight.is_former_event(past)
-                    {
+                    if vicinity.weight(past, true).is_some() && !chooser.has(past) && is_relevant(&past) {
                         suspects.insert(past.collection.id);
                         from = from.min(past.logged.position.time);
                     }
                 }
             }
-            losses = chooser.sight.own_losses(reader.into_losses()).collections;
+            losses.extend(reader.into_losses().collections);
         }
         let catalog = self.cluster.catalog.copy();
         for (id, (collection, until)) in losses {
             // The expiry of a time series has no stamps.
             let is_series = catalog.collection(id).is_some_and(|record| record.options.time_series.is_some());
-            if until >= vicinity.first
-                && (vicinity.may_copy || !is_series && vicinity.has_database(&collection))
-            {
-                let name = chooser.sight.shown(&collection.namespace);
-                missing.add(format!("later writes to {name} have no history"), false);
+            let is_forgotten_here =
+                catalog.forgotten().of(id).is_some() && vicinity.has_database(&collection);
+            let is_near = until >= vicinity.first
+                || is_forgotten_here
+                    && until >= vicinity.since
+                    && chooser.sight.knows(&collection.namespace, until);
+            if is_near && (vicinity.may_copy || !is_series && vicinity.has_database(&collection)) {
+                let (_, name) = chooser.sight.shown_change(None, &collection.namespace, until);
+                missing.add(format!("recent writes to {name} have no history"), false);
             }
         }
         if suspects.is_empty() {
@@ -262,15 +267,14 @@ impl History {
         while search.unknown.as_ref().is_none_or(|loss| loss.weight < Weight::Own)
             && let Some(events) = reader.next(cx).await?
         {
-            let own = events.iter().filter(|past| !chooser.sight.is_former_event(past));
-            own.for_each(|past| search.add(chooser, vicinity, past));
+            events.iter().filter(is_relevant).for_each(|past| search.add(chooser, vicinity, past));
             memory.set(search.bytes())?;
         }
         let known = search.lost.iter().filter(|(_, lost)| lost.count > 0);
         let known = known.map(|(slot, lost)| (Some((*slot, lost.scalar)), &lost.loss));
         for (value, loss) in search.unknown.iter().map(|loss| (None, loss)).chain(known) {
             // The conflicts must not tell the values of a collection that the client may not see.
-            let is_seen = chooser.sight.may_see(&loss.collection.namespace);
+            let is_seen = chooser.sight.knows(&loss.collection.namespace, loss.time);
             // A chosen statement that only sets a field back to an overwritten value has made no copy.
             let is_set_back = |slot: Slot| {
                 !loss.is_removal
@@ -286,8 +290,8 @@ impl History {
                 continue;
             }
             missing.cause.get_or_insert_with(|| {
-                let who = chooser.sight.shown_statement(loss.statement, &loss.collection.namespace);
-                let name = chooser.sight.shown(&loss.collection.namespace);
+                let (who, name) =
+                    chooser.sight.shown_change(loss.statement, &loss.collection.namespace, loss.time);
                 format!("{who} has deleted or overwritten data in {name}, and is not chosen")
             });
             let (values, is_own) = (&mut missing.values, loss.weight == Weight::Own);

@@ -78,6 +78,9 @@ impl Balance {
         {
             return true;
         }
+        if act.edit().is_some_and(unsets_inside) {
+            return true;
+        }
         let own = Balance::of([act]);
         // A counter that goes from 1 to 0 has lost nothing.
         let is_zeroed = own.gained().any(|scalar| scalar.is_number);
@@ -179,6 +182,26 @@ pub(super) fn by_slot(act: &Act, document: u64) -> BTreeMap<Slot, (Scalar, i64)>
     }
     slots.retain(|_, (_, difference)| *difference != 0);
     slots
+}
+
+/// Whether an edit of an array or of a nested document has taken the values of some name, and has written none of that name.
+fn unsets_inside(edit: &Edit) -> bool {
+    fn add<'a>(names: &mut BTreeSet<&'a [u8]>, value: &RawElement<'a>) {
+        match filled(value) {
+            Some(nested) => fields(nested).for_each(|own| add(names, &own)),
+            None if value.name.iter().all(u8::is_ascii_digit) => {}
+            None if value
+                .decode()
+                .is_none_or(|value| Scalar::of(&value).is_blank && Numeric::of(&value).is_none()) => {}
+            None => _ = names.insert(value.name),
+        }
+    }
+    let [lost, gained] = edit.values().map(|values| {
+        let mut names = BTreeSet::new();
+        values.iter().for_each(|value| add(&mut names, value));
+        names
+    });
+    !lost.is_subset(&gained)
 }
 
 /// The content of a document or an array that is not empty.
