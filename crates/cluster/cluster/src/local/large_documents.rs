@@ -23,8 +23,10 @@ use crate::{Host, OperationContext};
 const READ_COPIES: usize = 4;
 /// A write has them of the old and of the new version.
 const WRITE_COPIES: usize = 2 * READ_COPIES;
-/// The time in which memory is taken, and in which that of a passing write is free again.
+/// The time in which the memory of a passing write is free again.
 const SETTLING: Duration = Duration::from_secs(1);
+/// An operation that takes longer has its memory by then, or only waits.
+const CLAIM_TIME: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -101,7 +103,8 @@ impl Room {
             let (_first, began) = (self.queue.lock().await, Instant::now());
             loop {
                 let (claimed, free) = (self.claimed_bytes(), self.memory.free_bytes());
-                let is_enough = free >= claimed.saturating_add(bytes);
+                // As much again is left for the entries that other nodes send meanwhile.
+                let is_enough = free >= if claimed == 0 { bytes } else { 2 * (claimed + bytes) };
                 // An operation that is alone seldom meets the largest document in all of its copies.
                 if claimed == 0 && self.has_settled(is_enough, began) && free >= bytes / 2 || is_enough {
                     let mut claims = self.claims.lock();
@@ -122,7 +125,7 @@ impl Room {
 
     fn claimed_bytes(&self) -> usize {
         let open = &mut self.claims.lock().open;
-        while open.pop_front_if(|(_, time, _)| time.elapsed() >= SETTLING).is_some() {}
+        while open.pop_front_if(|(_, time, _)| time.elapsed() >= CLAIM_TIME).is_some() {}
         open.iter().map(|(.., bytes)| bytes).sum()
     }
 
@@ -155,11 +158,11 @@ mod tests {
             let began = Instant::now();
             (room.claim(mib * MIB).await, began.elapsed())
         };
-        let ((first, at_once), (_second, also)) = (wait(50).await, wait(50).await);
+        let ((first, at_once), (_second, also)) = (wait(25).await, wait(25).await);
         assert!(first.is_ok() && at_once + also == Duration::ZERO);
         drop(first);
-        assert_eq!(wait(50).await.1, Duration::ZERO);
-        assert_eq!(wait(60).await.1, SETTLING, "the second one still runs, and is measured by now");
+        assert_eq!(wait(25).await.1, Duration::ZERO);
+        assert_eq!(wait(30).await.1, CLAIM_TIME, "the second one still runs, and is measured by now");
         assert_eq!([wait(150).await.1, wait(150).await.1], [SETTLING, Duration::ZERO]);
         let (refused, waited) = wait(300).await;
         assert_eq!(

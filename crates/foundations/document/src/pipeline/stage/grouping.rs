@@ -122,8 +122,8 @@ impl Groups {
     }
 
     /// Takes out the next group in memory. After the last one, their memory is freed.
-    fn take(&mut self) -> Result<Option<GroupState>> {
-        let group = self.table.as_mut().map_or(Ok(None), GroupTable::take)?;
+    fn take(&mut self, cx: &EvalContext) -> Result<Option<GroupState>> {
+        let group = self.table.as_mut().map_or(Ok(None), |table| table.take(cx))?;
         if group.is_none() {
             self.table = None;
         }
@@ -147,7 +147,7 @@ impl Groups {
     /// Moves all groups to the sorter, as partial rows.
     fn unload(&mut self, sorter: &mut Sorter, cx: &EvalContext) -> Result<()> {
         self.table.iter_mut().try_for_each(|table| table.settle(Settle::Partly, cx))?;
-        while let Some(group) = self.take()? {
+        while let Some(group) = self.take(cx)? {
             let mut key = Vec::new();
             cx.collation().encode(&Value::from(&group.id), &mut key);
             sorter.add(key, group.into_partial(), cx)?;
@@ -157,7 +157,7 @@ impl Groups {
 
     /// The next group, merged from its parts if they were moved to disk.
     fn next_group(&mut self, cx: &EvalContext) -> Result<Option<GroupState>> {
-        let Some(mut sorter) = self.spilled.take() else { return self.take() };
+        let Some(mut sorter) = self.spilled.take() else { return self.take(cx) };
         let first = match self.next_spilled.take() {
             Some(first) => Some(first),
             None => sorter.next_row()?,
@@ -179,7 +179,7 @@ impl Groups {
         }
         self.spilled = Some(sorter);
         AccumulatorState::settle_fields(&mut states, bytes, self.last_settle, cx)?;
-        Ok(Some(GroupState { id: id.to_bson(), states }))
+        Ok(Some(GroupState { id: cx.copy(&id)?, states }))
     }
 }
 

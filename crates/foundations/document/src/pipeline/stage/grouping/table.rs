@@ -318,12 +318,15 @@ impl GroupTable {
     }
 
     /// Takes out the next group.
-    pub(super) fn take(&mut self) -> Result<Option<GroupState>> {
+    pub(super) fn take(&mut self, cx: &EvalContext) -> Result<Option<GroupState>> {
         let group = self.taken;
         if group == self.count() {
             return Ok(None);
         }
         self.taken += 1;
+        for id in self.ids.iter().filter_map(|ids| ids.get(group).known().flatten()) {
+            crate::memory::with_room(&cx.memory, &id, || ())?;
+        }
         let states =
             self.accumulators.iter_mut().map(|accumulator| accumulator.take(group)).collect::<Result<_>>()?;
         Ok(Some(GroupState { id: self.id(group), states }))
