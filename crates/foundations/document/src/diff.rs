@@ -20,6 +20,8 @@ pub use edits::{edits, edits_between};
 pub use crate::diff_steps::{apply, reverse};
 
 const DOCUMENT: u8 = 0x03;
+/// Beyond this, the steps for a value are no larger than the value.
+const STEPS_BYTES_MAX: usize = 1 << 20;
 
 /// The diff of two versions. It looks into the values that `reach` says were written in parts.
 pub fn between(old: RawDoc<'_>, new: RawDoc<'_>, reach: &Reach<'_>) -> DocBuf {
@@ -75,7 +77,10 @@ fn write_change(out: &mut DocWriter, was: &RawElement<'_>, now: &RawElement<'_>,
         Reach::Parts(ref parts) if parts.selects_elements() => {
             Some(inner()).filter(|diff| changes(diff.as_raw()).count() <= 1)
         }
-        Reach::Parts(_) => Some(inner()),
+        // An array that was padded up to a far index has a step for each `null`.
+        Reach::Parts(_) => {
+            Some(inner()).filter(|diff| diff.bytes().len() <= now.value.len().max(STEPS_BYTES_MAX))
+        }
     };
     match inner {
         Some(diff) => {
