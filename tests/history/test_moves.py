@@ -619,11 +619,20 @@ def test_a_source_counts_although_it_equals_an_earlier_chosen_value(db, other):
     assert undo(db.client, statements)["outcome"] == "nothing"
 
 
-def test_an_unset_in_the_elements_of_an_array_counts_beside_a_set(db, other):
-    update(other, 1, {"$set": {"items": [{"sku": "A", "price": 12.5}]}})
-    computed = update(db, 1, {"$set": {"cents": 1250}}, "b")
-    update(other, 1, {"$unset": {"items.$[].price": 1}, "$set": {"items.$[].schema": 2}})
+@pytest.mark.parametrize(("price", "loss"), [(12.5, "$unset"), ([12.5, 7.25], "$unset"), (12.5, "$set")])
+def test_an_unset_in_the_elements_of_an_array_counts_beside_a_set(db, other, price, loss):
+    update(other, 1, {"$set": {"items": [{"sku": "A", "price": price}]}})
+    computed, change = update(db, 1, {"$set": {"cents": 1250}}, "b"), {"$set": {"items.$[].schema": 2}}
+    change.setdefault(loss, {})["items.$[].price"] = 0
+    update(other, 1, change)
     assert undo(db.client, [computed])["outcome"] == "nothing"
+
+
+def test_copies_stay_if_the_documents_of_their_dropped_source_expire(db):
+    db.a.create_index("at", expireAfterSeconds=3600)
+    choice = chosen(db, lambda db: (db.b.insert_many(db.a.find()), db.a.drop()))
+    for _ in range(2):
+        assert (undo(db.client, 1, **choice)["outcome"], db.a.count_documents({}), db.b.count_documents({})) == ("part", 4, 4)
 
 
 def test_a_drop_counts_although_the_statements_have_created_the_collection(db, other):

@@ -121,7 +121,8 @@ def test_an_undo_does_not_confirm_what_a_former_owner_has_deleted(processes):
     assert (reply["outcome"], reply["leftOut"]) == ("all", [])
 
 
-def test_a_copy_stays_after_the_drop_of_its_source_although_the_user_has_changed_since(processes):
+@pytest.mark.parametrize("drops_first", [False, True])
+def test_a_copy_stays_after_the_drop_of_its_source_although_the_user_has_changed_since(processes, drops_first):
     node = Node(processes, PROGRAM, "single", ["--auth"]).start()
     with node.connect() as first:
         first.admin.command("createUser", "root", pwd="root", roles=["root"])
@@ -129,8 +130,10 @@ def test_a_copy_stays_after_the_drop_of_its_source_although_the_user_has_changed
     root.admin.command("createUser", "mover", pwd="first", roles=[*OWNER, {"role": "dbOwner", "db": "source"}])
     mover = node.connect(username="mover", password="first")
     mover.source.people.insert_one({"_id": 1, "name": "Ada"})
-    mover.slot.people.insert_many(mover.source.people.find())
-    mover.drop_database("source")
+    people = list(mover.source.people.find())
+    steps = [lambda: mover.slot.people.insert_many(people), lambda: mover.drop_database("source")]
+    for step in reversed(steps) if drops_first else steps:
+        step()
     root.admin.command("updateUser", "mover", pwd="second")
     mover = node.connect(username="mover", password="second")
     reply = undo(mover, last(mover.slot.people, 1))

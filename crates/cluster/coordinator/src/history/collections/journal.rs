@@ -142,15 +142,15 @@ impl Journal {
         sight: &Sight,
         since: Timestamp,
     ) -> Result<Journal> {
-        Journal::read_hiding(changes, sight, since, Timestamp::from_u64(u64::MAX)).await
+        Journal::read_with(changes, sight, since, &|_, _| false).await
     }
 
-    /// The same with what former owners have done from `hidden_until` on. The caller must not show that.
-    pub(super) async fn read_hiding(
+    /// The same with what former owners have done, where `is_wanted`. The caller must not show that.
+    pub(super) async fn read_with(
         changes: &ChangeStreams,
         sight: &Sight,
         since: Timestamp,
-        hidden_until: Timestamp,
+        is_wanted: &(dyn Fn(Timestamp, Option<&Stamp>) -> bool + Sync),
     ) -> Result<Journal> {
         let (from, catalog) = (events_from(since), Arc::default());
         let mut journal = Journal {
@@ -168,9 +168,9 @@ impl Journal {
         for (id, name, kept) in drops.into_iter().filter(|(_, _, kept)| kept.time >= from) {
             journal.add_drop(Object::Collection(id), &name, kept);
         }
-        for Entry { time, moves, alterations, .. } in &mut journal.entries {
+        for Entry { time, stamp, moves, alterations, .. } in &mut journal.entries {
             let is_former = |name: &Namespace| {
-                *time < hidden_until && sight.is_former(name, *time) && sight.may_see(name)
+                !is_wanted(*time, stamp.as_ref()) && sight.is_former(name, *time) && sight.may_see(name)
             };
             moves.retain(|moved| !moved.names().any(is_former));
             alterations.retain(|(_, name, _)| !is_former(name));

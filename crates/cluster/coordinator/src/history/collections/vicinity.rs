@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use base::{Code, Namespace, Result, Timestamp};
+use base::{Code, CollectionId, Namespace, Result, Timestamp};
 use cluster::command::Scope;
 use futures::FutureExt;
+use shard::writes::expire::ExpiryRule;
 
 use super::Arrangement;
-use super::journal::{Alteration, Entry, Journal};
+use super::journal::{Alteration, Entry, Journal, Object};
 use super::trace::traces;
 use crate::history::documents::{Missing, Vicinity};
 use crate::history::survey::Survey;
@@ -24,6 +25,7 @@ impl Arrangement<'_> {
         let Some(vicinity) = self.vicinity(survey).filter(|_| !self.command.removes_anyway) else {
             return Ok(missing);
         };
+        self.find_expiring(&vicinity, survey, &mut missing);
         let searched = async {
             let now = history.changes.present(cx, &Scope::Everything).await?;
             history.find_removals(cx, (self.chooser, &vicinity), now, &mut missing).boxed().await?;
@@ -69,11 +71,40 @@ impl Arrangement<'_> {
         })
     }
 
+    /// A dropped collection comes back with the documents that have expired meanwhile, and then loses them.
+    fn find_expiring(&self, vicinity: &Vicinity, survey: &Survey, missing: &mut Missing) {
+        let was_dropped = |object: &Object| {
+            self.subjects
+                .get(object)
+                .is_some_and(|own| own.trace.origin.as_ref().is_some_and(|origin| origin.was_dropped))
+        };
+        let has_copies =
+            |id: &CollectionId| !vicinity.leaving.contains(id) && !was_dropped(&Object::Collection(*id));
+        if !survey.may_copy || !vicinity.written.iter().any(has_copies) {
+            return;
+        }
+        for record in self
+            .subjects
+            .keys()
+            .filter(|object| was_dropped(object))
+            .filter_map(|object| self.record(*object))
+        {
+            if ExpiryRule::all_of(record).next().is_some() {
+                missing.add(
+                    format!("documents of {} may have expired", self.chooser.sight.shown(&record.namespace)),
+                    false,
+                );
+            }
+        }
+    }
+
     /// Adds the drops, and the collections that were written without a change log. The chosen statements cannot have read a collection
     /// that is newer than the last of them.
     async fn find_steps(&self, vicinity: &Vicinity, now: Timestamp, missing: &mut Missing) -> Result<()> {
         let (changes, sight) = (&self.history.changes, &self.chooser.sight);
-        let journal = Journal::read_hiding(changes, sight, vicinity.since, vicinity.first).await?;
+        let journal =
+            Journal::read_with(changes, sight, vicinity.since, &|time, stamp| vicinity.concerns(time, stamp))
+                .await?;
         let (traces, is_here) =
             (traces(&journal.entries), |name: &Namespace| vicinity.databases.contains(&name.database));
         let chosen =

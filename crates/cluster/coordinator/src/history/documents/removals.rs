@@ -71,6 +71,11 @@ impl Vicinity {
         [self.undo, undo_of(self.undo)].contains(&stamp.statement)
     }
 
+    /// Whether a step counts even if it belongs to a former owner of its database. It stays secret then.
+    pub(in crate::history) fn concerns(&self, time: Timestamp, stamp: Option<&Stamp>) -> bool {
+        time >= self.first || self.has_author(stamp)
+    }
+
     pub(in crate::history) fn has_author(&self, stamp: Option<&Stamp>) -> bool {
         stamp.is_some_and(|Stamp { author, .. }| {
             self.authors.iter().any(|(user, name)| user == author.user() && name == author.application())
@@ -199,9 +204,9 @@ impl History {
         now: Timestamp,
         missing: &mut Missing,
     ) -> Result<()> {
-        // What a former owner of a database has lost since the statements began may be their source. It counts, and stays secret.
         let is_relevant = |past: &&PastEvent| {
-            past.logged.position.time >= vicinity.first || !chooser.sight.is_former_event(past)
+            vicinity.concerns(past.logged.position.time, past.logged.event.stamp.as_ref())
+                || !chooser.sight.is_former_event(past)
         };
         // Outlines are cheap, and tell which collections must be read: first those of the authors, then those of anybody.
         let only_author = vicinity.authors.first().filter(|_| vicinity.authors.len() == 1).cloned();
@@ -237,12 +242,13 @@ impl History {
         for (id, (collection, until)) in losses {
             // The expiry of a time series has no stamps.
             let is_series = catalog.collection(id).is_some_and(|record| record.options.time_series.is_some());
-            let is_forgotten_here =
-                catalog.forgotten().of(id).is_some() && vicinity.has_database(&collection);
-            let is_near = until >= vicinity.first
-                || is_forgotten_here
-                    && until >= vicinity.since
-                    && chooser.sight.knows(&collection.namespace, until);
+            // The log loses the first half of a move before the second.
+            let is_before = until >= vicinity.since
+                && vicinity.may_copy
+                && !is_series
+                && vicinity.has_database(&collection)
+                && catalog.active().any(|record| record.id == id);
+            let is_near = until >= vicinity.first || is_before;
             if is_near && (vicinity.may_copy || !is_series && vicinity.has_database(&collection)) {
                 let (_, name) = chooser.sight.shown_change(None, &collection.namespace, until);
                 missing.add(format!("recent writes to {name} have no history"), false);

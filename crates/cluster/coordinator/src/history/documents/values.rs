@@ -186,22 +186,25 @@ pub(super) fn by_slot(act: &Act, document: u64) -> BTreeMap<Slot, (Scalar, i64)>
 
 /// Whether an edit of an array or of a nested document has taken the values of some name, and has written none of that name.
 fn unsets_inside(edit: &Edit) -> bool {
-    fn add<'a>(names: &mut BTreeSet<&'a [u8]>, value: &RawElement<'a>) {
-        match filled(value) {
-            Some(nested) => fields(nested).for_each(|own| add(names, &own)),
-            None if value.name.iter().all(u8::is_ascii_digit) => {}
-            None if value
-                .decode()
-                .is_none_or(|value| Scalar::of(&value).is_blank && Numeric::of(&value).is_none()) => {}
-            None => _ = names.insert(value.name),
+    fn add<'a>(names: &mut BTreeMap<&'a [u8], bool>, value: &RawElement<'a>, outer: &'a [u8]) {
+        let name = if value.name.iter().all(u8::is_ascii_digit) { outer } else { value.name };
+        let nested = filled(value);
+        match (nested, value.decode().filter(|_| nested.is_none()).map(|value| Scalar::of(&value))) {
+            (Some(nested), _) => fields(nested).for_each(|own| add(names, &own, name)),
+            (None, Some(scalar)) if !name.is_empty() && (!scalar.is_blank || scalar.is_number) => {
+                *names.entry(name).or_default() |= !scalar.is_common;
+            }
+            _ => {}
         }
     }
+    // Each name, with whether it has an uncommon value. A counter that goes from 1 to 0 has lost nothing.
     let [lost, gained] = edit.values().map(|values| {
-        let mut names = BTreeSet::new();
-        values.iter().for_each(|value| add(&mut names, value));
+        let mut names = BTreeMap::new();
+        values.iter().for_each(|value| add(&mut names, value, b""));
         names
     });
-    !lost.is_subset(&gained)
+    lost.iter()
+        .any(|(name, was_uncommon)| gained.get(name).is_none_or(|is_uncommon| *was_uncommon && !is_uncommon))
 }
 
 /// The content of a document or an array that is not empty.
