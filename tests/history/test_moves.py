@@ -650,3 +650,22 @@ def test_a_copy_stays_if_the_earlier_delete_of_its_original_is_forgotten(db, oth
     db.b.insert_one(db.a.find_one_and_delete({"_id": 1}))
     history(other.a, forget=True)
     assert undo(db.client, [last(db.b, 1)])["outcome"] == "nothing"
+
+
+def test_a_counter_is_no_copy_of_another_one(db):
+    statements = [update(db, key, {"$inc": {"views": 1}}) for key in (0, 0, 0, 1, 1)]
+    assert undo(db.client, statements[-1:])["outcome"] == "all"
+
+
+def test_a_move_and_a_delete_that_are_undone_together_withhold_nothing(db):
+    before, first = contents(db), update(db, 1, {"$set": {"note": "new"}})
+    choice = chosen(db, lambda db: (update(db, 1, {"$rename": {"note": "old.note", "price": "cost"}}), db.a.delete_one({"_id": 1})))
+    assert ([undo(db.client, 1, **choice)["outcome"], undo(db.client, [first])["outcome"]], contents(db)) == (["all"] * 2, before)
+
+
+def test_what_an_undone_transaction_has_written_and_deleted_is_not_missing(db):
+    with db.client.start_session() as session, session.start_transaction():
+        db.a.update_one({"_id": 1}, {"$set": {"note": "interim"}}, session=session)
+        db.a.delete_one({"_id": 1}, session=session)
+    assert undo(db.client, [last(db.a, 1)])["outcome"] == "all"
+    assert undo(db.client, [update(db, 2, {"$set": {"note": "unrelated"}})])["outcome"] == "all"

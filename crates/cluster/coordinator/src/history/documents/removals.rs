@@ -175,6 +175,8 @@ struct Copies {
     /// When the first one has got it, and when that statement had begun.
     time: Timestamp,
     began: Timestamp,
+    /// Whether it is small, and has replaced a number there.
+    is_count: bool,
 }
 
 #[derive(Default)]
@@ -189,6 +191,10 @@ struct Search {
     newer: Written,
     /// By other statements before that, but after a chosen write of the same value. It is no original, but may be a source.
     derived: Written,
+    /// By the statement of the last event. What a transaction writes and removes again has been nobody's source.
+    interim: (Option<StatementId>, Written),
+    /// The slot from which another statement has moved a value into each of these. One undo can take back the move and a later loss.
+    origins: BTreeMap<Slot, Slot>,
     copies: BTreeMap<Scalar, Copies>,
     lost: BTreeMap<Slot, Lost>,
     /// The heaviest loss whose values are not known.
@@ -326,25 +332,27 @@ fn place_of(PastEvent { collection, logged }: &PastEvent) -> Option<Place> {
 impl Search {
     fn bytes(&self) -> usize {
         WRITTEN_BYTES
-            * [&self.written, &self.displaced, &self.newer, &self.derived]
+            * [&self.written, &self.displaced, &self.newer, &self.derived, &self.interim.1]
                 .iter()
                 .map(|own| own.0.len())
                 .sum::<usize>()
-            + REMEMBERED_BYTES * (self.copies.len() + self.lost.len())
+            + REMEMBERED_BYTES * (self.copies.len() + self.lost.len() + self.origins.len())
     }
 
     fn add_copies(&mut self, past: &PastEvent) {
         let (Some(place), time) = (place_of(past), past.logged.position.time) else { return };
         self.last = self.last.max(time);
         let began = past.logged.event.stamp.as_ref().map_or(time, |stamp| stamp.began);
-        for scalar in
-            Balance::of(&Act::all_of(&past.logged.event)).gained().filter(|scalar| !scalar.is_common)
-        {
+        let change = Balance::of(&Act::all_of(&past.logged.event));
+        let has_replaced_number = change.lost().any(|scalar| scalar.is_number);
+        for scalar in change.gained().filter(|scalar| !scalar.is_common) {
+            let is_count = scalar.is_small && has_replaced_number;
             if self.copies.len() < REMEMBERED_MAX || self.copies.contains_key(&scalar) {
                 let Copies { places, .. } = self.copies.entry(scalar).or_insert(Copies {
                     places: Vec::with_capacity(1),
                     time,
                     began,
+                    is_count,
                 });
                 places.extend((places.len() <= COPIES_MAX && !places.contains(&place)).then_some(place));
             }
@@ -370,6 +378,10 @@ impl Search {
             }
             return;
         }
+        if self.interim.0 != statement || statement.is_none() {
+            self.interim = (statement, Written::default());
+        }
+        let (mut left, mut entered) = (BTreeMap::new(), Vec::new());
         for act in &acts {
             let is_removal = Balance::is_removal(act);
             let loss = vicinity.weight(past, is_removal).map(|weight| Loss {
@@ -385,8 +397,18 @@ impl Search {
             {
                 self.add_unknown(loss);
             }
-            for (slot, (scalar, difference)) in by_slot(act, seed) {
-                let count = difference.unsigned_abs();
+            for (own, (scalar, difference)) in by_slot(act, seed) {
+                let (slot, count) =
+                    (self.origins.get(&own).copied().unwrap_or(own), difference.unsigned_abs());
+                if !scalar.is_common && !change.has_gained(scalar) && !change.has_lost(scalar) {
+                    // A value that has moved within its document is not lost.
+                    if difference > 0 {
+                        entered.push((own, scalar))
+                    } else {
+                        _ = left.insert(scalar, slot)
+                    }
+                    continue;
+                }
                 if difference > 0 {
                     let is_derived = self.copies.get(&scalar).is_some_and(|copies| copies.time < time);
                     // An update that moves its document to another shard deletes and inserts it.
@@ -405,11 +427,14 @@ impl Search {
                         }
                         None if !change.has_gained(scalar) => {}
                         None if time > self.last => self.newer.add(slot, count),
-                        None if is_derived => self.derived.add(slot, count),
-                        None => {}
+                        None => {
+                            self.interim.1.add(slot, count);
+                            self.derived.add(slot, if is_derived { count } else { 0 });
+                        }
                     }
-                // A value that has moved within its document is not lost. Two flags agree by chance.
+                // Two flags agree by chance.
                 } else if change.has_lost(scalar) || is_removal && scalar.is_common {
+                    let count = self.interim.1.take(slot, count);
                     let mut count = self.written.take(slot, self.newer.take(slot, count));
                     if loss.as_ref().is_none_or(|loss| loss.weight < Weight::Source) {
                         count = self.derived.take(slot, count);
@@ -428,6 +453,8 @@ impl Search {
                 }
             }
         }
+        let moves = entered.into_iter().filter_map(|(slot, scalar)| Some((slot, *left.get(&scalar)?)));
+        self.origins.extend(moves.take(REMEMBERED_MAX.saturating_sub(self.origins.len())));
     }
 
     fn add_loss(&mut self, slot: Slot, mut new: Lost) {
@@ -452,7 +479,7 @@ impl Search {
 
     /// Whether the statements have written a lost value elsewhere. A constant such as a status agrees by chance.
     fn is_copied(&self, vicinity: &Vicinity, scalar: Scalar, loss: &Loss) -> bool {
-        let Some(Copies { places, time, began }) = self.copies.get(&scalar) else {
+        let Some(Copies { places, time, began, is_count }) = self.copies.get(&scalar) else {
             // An imported file is still there, and an `updateMany` has few operands.
             return self.copies.len() >= REMEMBERED_MAX
                 && !scalar.is_common
@@ -463,7 +490,7 @@ impl Search {
         // `judge` sees what clients have done to the document of a copy since then.
         let is_judged =
             !loss.is_by_undo && loss.time > *time && *places == [loss.place] && loss.weight < Weight::Own;
-        let is_too_early = loss.is_by_undo && loss.time <= *began;
+        let is_too_early = (loss.is_by_undo || *is_count && !loss.is_removal) && loss.time <= *began;
         !(is_constant || is_judged || is_too_early || scalar.is_number && loss.weight == Weight::IfText)
     }
 }
