@@ -163,7 +163,8 @@ mod tests {
         drop(first);
         assert_eq!(wait(25).await.1, Duration::ZERO);
         assert_eq!(wait(30).await.1, CLAIM_TIME, "the second one still runs, and is measured by now");
-        assert_eq!([wait(150).await.1, wait(150).await.1], [SETTLING, Duration::ZERO]);
+        assert_eq!(wait(150).await.1, SETTLING);
+        assert_eq!(wait(150).await.1, Duration::ZERO);
         let (refused, waited) = wait(300).await;
         assert_eq!(
             (refused.err().map(|error| error.code), waited),
