@@ -669,3 +669,10 @@ def test_what_an_undone_transaction_has_written_and_deleted_is_not_missing(db):
         db.a.delete_one({"_id": 1}, session=session)
     assert undo(db.client, [last(db.a, 1)])["outcome"] == "all"
     assert undo(db.client, [update(db, 2, {"$set": {"note": "unrelated"}})])["outcome"] == "all"
+
+
+def test_a_small_number_beside_a_counter_is_a_copy(db):
+    for change in ({"$set": {"price": 49, "version": 7}}, {"$set": {"price": 25}}):
+        update(db, 1, change)
+    undo(db.client, [update(db, 1, {"$set": {"regular": 49}, "$inc": {"version": 1}})])
+    assert db.a.find_one(1)["regular"] == 49

@@ -343,10 +343,12 @@ impl Search {
         let (Some(place), time) = (place_of(past), past.logged.position.time) else { return };
         self.last = self.last.max(time);
         let began = past.logged.event.stamp.as_ref().map_or(time, |stamp| stamp.began);
-        let change = Balance::of(&Act::all_of(&past.logged.event));
-        let has_replaced_number = change.lost().any(|scalar| scalar.is_number);
-        for scalar in change.gained().filter(|scalar| !scalar.is_common) {
-            let is_count = scalar.is_small && has_replaced_number;
+        let acts = Act::all_of(&past.logged.event);
+        let fields = acts.iter().map(|act| Balance::of([act]));
+        let counting = fields.filter(|own| own.lost().any(|scalar| scalar.is_number));
+        let counts = BTreeSet::from_iter(counting.flat_map(|own| Vec::from_iter(own.gained())));
+        for scalar in Balance::of(&acts).gained().filter(|scalar| !scalar.is_common) {
+            let is_count = scalar.is_small && counts.contains(&scalar);
             if self.copies.len() < REMEMBERED_MAX || self.copies.contains_key(&scalar) {
                 let Copies { places, .. } = self.copies.entry(scalar).or_insert(Copies {
                     places: Vec::with_capacity(1),
