@@ -185,7 +185,7 @@ struct Search {
     last: Timestamp,
     /// By the chosen statements.
     written: Written,
-    /// What they have taken away. If they put it back, it is still old.
+    /// What they have deleted or unset. If they put it back, it is still old.
     displaced: Written,
     /// By other statements after the last chosen write.
     newer: Written,
@@ -371,9 +371,11 @@ impl Search {
         let (acts, statement) = (Act::all_of(&logged.event), stamp.map(|stamp| stamp.statement));
         let (change, seed) = (Balance::of(&acts), place.1 ^ collection.id.get().rotate_left(32));
         if chooser.has(past) {
+            let has_removal = acts.iter().any(Balance::is_removal);
             for (slot, (scalar, difference)) in acts.iter().flat_map(|act| by_slot(act, seed)) {
                 if difference < 0 {
-                    self.displaced.add(slot, self.written.take(slot, difference.unsigned_abs()));
+                    let old = self.written.take(slot, difference.unsigned_abs());
+                    self.displaced.add(slot, if has_removal { old } else { 0 });
                 } else if change.has_gained(scalar) {
                     self.written.add(slot, self.displaced.take(slot, difference.unsigned_abs()));
                 }
