@@ -270,6 +270,16 @@ def test_a_preview_finds_the_clashes_between_two_merged_collections(cluster, db)
     assert reasons(as_previewed(db, merge=True, application=application(db.client), **choice)) == ["idTaken", "uniqueKey"]
 
 
+def test_a_merge_copies_nothing_that_a_client_has_deleted_again(db):
+    fill(db.a)
+    choice = period(db, drop)
+    db.a.insert_many([{"_id": 1}, {"_id": "new"}])
+    assert [db.a.delete_one({"_id": key}).deleted_count for key in (1, 2)] == [1, 0]
+    for _ in range(2):
+        reply = as_previewed(db, merge=True, **choice)
+        assert (sorted((each["id"], each["reason"]) for each in reply["conflicts"]), db.a.distinct("_id")) == ([(1, "deleted"), (2, "deleted")], [0, 3, 4, "new"])
+
+
 def test_a_merge_copies_nothing_that_would_expire(db):
     db.a.insert_many([{"_id": 0, "at": datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)}, {"_id": 1}])
     choice = period(db, drop)

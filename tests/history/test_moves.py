@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from pymongo import UpdateOne
+from pymongo.errors import OperationFailure
 
 from tests.harness import until
 from tests.history.support import application, history, last, psdb, undo
@@ -233,6 +234,59 @@ def test_a_delete_that_has_found_nothing_is_a_later_write(db, other):
     for _ in range(2):
         assert ([each["id"] for each in undo(db.client, 1, **choice)["conflicts"]], sorted(db.a.distinct("_id"))) == ([1, 2], [0, 3, 9])
     assert (undo(db.client, 1, force=True, **choice)["outcome"], db.a.count_documents({})) == ("all", 5)
+
+
+@pytest.mark.parametrize("shards", [1, 4])
+def test_a_delete_that_has_found_nothing_is_a_later_write_under_a_collation(db, other, shards):
+    db.create_collection("b", collation={"locale": "en", "strength": 2})
+    db.client.admin.command("psdbReshard", db.b.full_name, shards=shards)
+    db.b.insert_many([{"_id": "ada"}, {"_id": "bo"}])
+    choice = chosen(db, lambda db: db.b.delete_many({}))
+    assert other.b.delete_one({"_id": "ada"}).deleted_count == 0
+    assert (undo(db.client, 1, **choice)["outcome"], db.b.distinct("_id")) == ("part", ["bo"])
+
+
+@pytest.mark.parametrize("stage", [{"$unset": "price"}, {"$set": {"price": "$$REMOVE"}}, {"$project": {"tags": 1, "active": 1}}])
+def test_a_pipeline_that_unsets_an_absent_field_is_a_later_write(db, other, stage):
+    choice = chosen(db, lambda db: db.a.update_many({}, {"$unset": {"price": 1}}))
+    assert other.a.update_one({"_id": 1}, [stage]).modified_count == 0
+    assert (undo(db.client, 1, **choice)["outcome"], db.a.distinct("price")) == ("part", [2.5, 4.5, 5.5])
+
+
+@contextlib.contextmanager
+def unlogged_elsewhere(db):
+    """A collection of another database. Its log is turned on again, because it would concern the undos of all later tests."""
+    elsewhere = db.client[f"{db.name}elsewhere"]
+    elsewhere.create_collection("a", psdbChangeLog=False)
+    try:
+        yield elsewhere.a
+    finally:
+        elsewhere.command("collMod", "a", psdbChangeLog=True)
+
+
+@pytest.mark.parametrize("is_copy_logged", [False, True])
+def test_a_transaction_is_not_undone_by_the_half_that_has_a_log(db, is_copy_logged):
+    def move(session):
+        source, target = (unlogged, db.a) if is_copy_logged else (db.a, unlogged)
+        target.insert_one(source.find_one_and_delete({}, session=session) | {"_id": "moved"}, session=session)
+
+    with unlogged_elsewhere(db) as unlogged, db.client.start_session() as session:
+        unlogged.insert_one({"price": 9.5})
+        choice = chosen(db, lambda db: session.with_transaction(move))
+        with pytest.raises(OperationFailure, match=unlogged.full_name):
+            undo(db.client, 1, **choice)
+    with pytest.raises(OperationFailure, match=unlogged.full_name):
+        undo(db.client, 1, **choice)
+    assert undo(db.client, 1, partial=True, **choice)["outcome"] != "all"
+    assert db.a.count_documents({}) == 4 + is_copy_logged
+
+
+def test_a_copy_stays_if_its_original_had_no_log_in_another_database(db):
+    with unlogged_elsewhere(db) as unlogged:
+        unlogged.insert_one({"price": 9.5})
+        choice = chosen(db, lambda db: db.b.insert_many(unlogged.find()))
+        unlogged.delete_many({})
+        assert_withheld(db, choice)
 
 
 def test_a_delete_with_a_condition_that_has_found_nothing_is_no_later_write(db, other):

@@ -267,6 +267,12 @@ impl Survey {
         self.tallies.has(statement) || self.definers.contains_key(&statement)
     }
 
+    /// When the first and the last chosen transaction were committed.
+    pub(super) fn commits(&self) -> Option<(Timestamp, Timestamp)> {
+        let times = self.units.iter().map(|(_, unit)| unit.commit);
+        times.clone().min().zip(times.max())
+    }
+
     /// The time of the last chosen statement.
     pub(super) fn last_time(&self) -> Timestamp {
         self.definers.values().map(|(stamp, _)| stamp.began).fold(self.last, Ord::max)

@@ -106,6 +106,11 @@ impl Projection {
         }
     }
 
+    /// The top-level fields that it changes, whether a document has them or not. `None` if it drops all that it does not name.
+    pub(crate) fn changed(&self) -> Option<impl Iterator<Item = &str>> {
+        (self.mode == Mode::Exclusion).then(|| self.root.entries.iter().map(|(name, _)| name.as_str()))
+    }
+
     /// Whether the values at a path stay as they are. The documents and arrays above them may change.
     pub fn keeps_path(&self, path: &Path) -> bool {
         let mut fields = &self.root;

@@ -22,16 +22,15 @@ impl Update {
             Form::Replacement(_) => paths.push(String::new()),
             Form::Revert(_) => {}
             Form::Modifiers { modifiers, .. } => add_fields(&modifiers.fields, versions, "", &mut paths),
-            Form::Pipeline(pipeline) => {
-                let mut fields = new.iter();
-                let names = std::iter::from_fn(|| fields.next_element())
-                    .filter_map(|field| std::str::from_utf8(field.name).ok());
-                let mut written = Vec::from_iter(names.filter(|name| !stages::keep(pipeline, name)));
-                if written.len() <= COMPARED_MAX {
-                    written.retain(|name| is_unchanged(versions, name));
+            Form::Pipeline(pipeline) => match stages::changed(pipeline) {
+                None => paths.push(String::new()),
+                Some(mut written) => {
+                    if written.len() <= COMPARED_MAX {
+                        written.retain(|name| is_unchanged(versions, name));
+                    }
+                    paths.extend(written.into_iter().map(|name| [name, "\0"].concat()));
                 }
-                paths.extend(written.into_iter().map(|name| [name, "\0"].concat()));
-            }
+            },
         }
         paths
     }

@@ -1,5 +1,7 @@
 //! Updates that are pipelines: stages compute the new document.
 
+use std::collections::BTreeSet;
+
 use base::{Code, Error, Result};
 use bson::Bson;
 
@@ -44,6 +46,16 @@ pub(super) fn keep(pipeline: &Pipeline, name: &str) -> bool {
         Stage::Project(projection) | Stage::AddFields(projection) => projection.keeps(name),
         _ => false,
     })
+}
+
+/// The top-level fields that the stages name. `None` if a stage builds a new document, as a replacement does.
+pub(super) fn changed(pipeline: &Pipeline) -> Option<BTreeSet<&str>> {
+    let mut names = BTreeSet::new();
+    for stage in &pipeline.stages {
+        let (Stage::Project(projection) | Stage::AddFields(projection)) = stage else { return None };
+        names.extend(projection.changed()?);
+    }
+    Some(names)
 }
 
 /// Computes the new document.

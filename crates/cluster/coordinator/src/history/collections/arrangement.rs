@@ -304,10 +304,33 @@ impl<'a> Arrangement<'a> {
                 record.namespace
             ));
         }
+        marks.missing.extend(self.unlogged_halves(survey).await);
         let replaced =
             self.journal.replacements().into_iter().filter(|(id, _)| survey.collections.contains_key(id));
         marks.unknown.extend(replaced.map(|(_, name)| format!("the statements have filled a new collection, and other statements have since replaced {name} by it")));
         marks
+    }
+
+    /// A sentence about each collection that had no change log when a chosen transaction may have written to it. A transaction reaches any
+    /// database, and its events do not tell where else it has written.
+    async fn unlogged_halves(&self, survey: &Survey) -> Vec<String> {
+        let Some((first, last)) = survey.commits().filter(|_| !survey.authors.is_empty()) else {
+            return Vec::new();
+        };
+        let later = self.journal.entries.iter().filter(|entry| entry.time >= first);
+        let former =
+            later.flat_map(|entry| &entry.alterations).filter(|(.., what)| *what == Alteration::Unlogged);
+        let current = self
+            .journal
+            .catalog
+            .active()
+            .filter(|record| record.options.skips_change_log && record.options.time_series.is_none());
+        let current = self.history.changes.maybe_written(current.collect(), (first, last)).await;
+        let names = former.map(|(_, name, _)| name).chain(current.iter().map(|record| &record.namespace));
+        let shown = names.map(|name| self.chooser.sight.shown_change(None, name, first).1);
+        shown
+            .map(|name| format!("a chosen transaction may also have written to {name}, without a change log"))
+            .collect()
     }
 
     /// The collections that are removed after everything else, because no other object needs their names.

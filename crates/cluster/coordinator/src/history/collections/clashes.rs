@@ -1,4 +1,4 @@
-//! Finds the documents that a merge cannot copy, because their `_id` or a unique key is taken, and those that it has copied already.
+//! Finds the documents that a merge cannot copy, because their `_id` or a unique key is taken or they were deleted again, and those that it has copied already.
 //!
 //! Every document of both collections *claims* its keys. The claims are sorted by key, in temporary files if they are many, and the first
 //! claim of a key wins. Always holds: a document of the collection in use wins against one of the dropped collection. Nothing is written,
@@ -20,7 +20,7 @@ use super::usage::is_merge;
 use crate::history::History;
 use crate::history::documents::{Forecast, Pages, id_key};
 use crate::history::spool::{Keyed, Spool, Spooled};
-use crate::history::survey::undo_of;
+use crate::history::survey::{Chooser, undo_of};
 
 /// The bytes at the start of a claim's key that stand for the index and its key.
 const CLAIMED_BYTES: usize = 4 + 16;
@@ -32,6 +32,16 @@ pub(super) enum Side {
     /// In a preview: one that would be in the target by then.
     EarlierSource,
     Source,
+}
+
+/// What has happened in the target of a merge.
+pub(super) struct TargetPast<'a> {
+    /// When it has got its name.
+    pub(super) since: Timestamp,
+    /// The earlier merges into it.
+    pub(super) merges: &'a BTreeSet<StatementId>,
+    /// The deletes that it chooses are taken back.
+    pub(super) chooser: &'a Chooser,
 }
 
 /// Who claims a key.
@@ -49,6 +59,9 @@ enum Claimant {
     /// A document of a [`Side::EarlierSource`].
     #[n(3)]
     Earlier,
+    /// A client has deleted this `_id` in the collection in use, whether or not it has found a document.
+    #[n(4)]
+    Delete,
 }
 
 #[derive(Clone, Encode, Decode)]
@@ -66,7 +79,7 @@ struct Claim {
 impl Spooled for Claim {
     fn size_bytes(&self) -> usize {
         match &self.claimant {
-            Claimant::Copy(_) | Claimant::Earlier => 0,
+            Claimant::Copy(_) | Claimant::Earlier | Claimant::Delete => 0,
             Claimant::Target(id) => id.bytes().len(),
             Claimant::Source(place) => place.len(),
         }
@@ -83,6 +96,8 @@ pub(super) enum Verdict {
     /// With the name of the index.
     #[n(2)]
     UniqueKey(#[n(0)] String),
+    #[n(3)]
+    Deleted,
 }
 
 impl Spooled for Verdict {
@@ -136,27 +151,34 @@ impl<'a> Claims<'a> {
         self.spool.add(key, claim)
     }
 
-    /// Adds what earlier merges have copied since a time. The application may have changed or deleted these documents.
-    pub(super) async fn add_copies(
+    /// Adds what earlier merges have copied, which the application may have changed or deleted since, and the deletes that must stay.
+    pub(super) async fn add_events(
         &mut self,
         target: &CollectionRecord,
-        merges: &BTreeSet<StatementId>,
-        since: Timestamp,
+        TargetPast { since, merges, chooser }: TargetPast<'_>,
     ) -> Result<()> {
         let (changes, id) = (&self.history.changes, target.id);
         let now = changes.present(self.cx, &Scope::Collection(target.namespace.clone())).await?;
         let mut reader = changes.read_past((since, now), HistoryRead::Everything, move |own| own.id == id);
+        reader.has_unchanged = true;
         while let Some(events) = reader.next(self.cx).await? {
-            for event in events.iter().map(|past| &past.logged.event) {
+            for past in &events {
+                let event = &past.logged.event;
                 let Some((stamp, key)) = event.stamp.as_ref().zip(event.id_key()) else { continue };
-                let (is_there, digest) = match &event.change {
+                let is_delete = event.change == Change::Delete || event.is_missed_delete();
+                let (claimant, digest) = match &event.change {
                     Change::Insert(copy) if is_merge(stamp) && merges.contains(&stamp.statement) => {
-                        (true, wide_hash(copy.bytes()))
+                        (Claimant::Copy(true), wide_hash(copy.bytes()))
                     }
-                    _ if merges.iter().any(|merge| undo_of(*merge) == stamp.statement) => (false, [0; 16]),
+                    _ if merges.iter().any(|merge| undo_of(*merge) == stamp.statement) => {
+                        (Claimant::Copy(false), [0; 16])
+                    }
+                    _ if is_delete && !stamp.author.is_undo() && !chooser.has(past) => {
+                        (Claimant::Delete, [0; 16])
+                    }
                     _ => continue,
                 };
-                self.add(&key, Claim { claimant: Claimant::Copy(is_there), index: None, digest })?;
+                self.add(&key, Claim { claimant, index: None, digest })?;
             }
         }
         Ok(())
@@ -206,7 +228,7 @@ impl<'a> Claims<'a> {
         let (cluster, cx) = (&self.history.cluster, self.cx);
         let mut clashes =
             Clashes { verdicts: Spool::new(cluster, cx), ahead: None, violated: BTreeSet::new() };
-        let (mut claimed, mut winner, mut copied) = (Vec::new(), None, None);
+        let (mut claimed, mut winner, mut copied, mut is_deleted) = (Vec::new(), None, None, false);
         self.spool.finish(cluster, cx).await?;
         for number in 0_u64.. {
             let Some(Keyed { mut key, value }) = self.spool.next()? else { break };
@@ -215,19 +237,21 @@ impl<'a> Claims<'a> {
             }
             key.truncate(CLAIMED_BYTES);
             if key != claimed {
-                (claimed, winner, copied) = (key, None, None);
+                (claimed, winner, copied, is_deleted) = (key, None, None, false);
             }
             let Claim { claimant, index, digest } = *value;
             let name = index.and_then(|index| self.unique.get(index as usize)).map(|spec| &spec.name);
             match (claimant, winner, name) {
                 (Claimant::Copy(is_there), ..) => copied = is_there.then_some(digest),
+                (Claimant::Delete, ..) => is_deleted = true,
                 (Claimant::Target(id), Some(other), Some(name)) if other != digest => {
                     duplicate(&id, name);
                     clashes.violated.insert(name.clone());
                 }
-                (Claimant::Source(place), ..) if copied == Some(digest) || winner.is_some() => {
+                (Claimant::Source(place), ..) if copied == Some(digest) || winner.is_some() || is_deleted => {
                     let verdict = match [copied, winner].contains(&Some(digest)) {
                         true => Verdict::Present,
+                        false if winner.is_none() => Verdict::Deleted,
                         false => name.cloned().map_or(Verdict::IdTaken, Verdict::UniqueKey),
                     };
                     clashes.verdicts.add([&place[..], &number.to_be_bytes()].concat(), verdict)?;

@@ -11,6 +11,7 @@ use cluster::OperationContext;
 use futures::FutureExt;
 
 use super::Arrangement;
+use super::clashes::TargetPast;
 use super::journal::Object;
 use super::merge::Merge;
 use super::names::{Obstacle, Reason, Rules};
@@ -96,8 +97,11 @@ impl Arrangement<'_> {
             }
             report.restored.push(described);
             report.renamed.extend([name.clone(), aside.clone()]);
-            let has_copied = self.subjects.get(target).filter(|subject| !subject.usage.merges.is_empty());
-            let earlier = has_copied.map(|subject| (&subject.usage.merges, subject.trace.watched_since()));
+            let past = self.subjects.get(target).map(|subject| TargetPast {
+                since: subject.trace.watched_since(),
+                merges: &subject.usage.merges,
+                chooser: self.chooser,
+            });
             let began =
                 history.changes.present(cx, &cluster::command::Scope::Collection(aside.clone())).await?;
             let (is_dry_run, can_be_kept) = (self.command.is_dry_run, old.log.is_complete);
@@ -115,7 +119,7 @@ impl Arrangement<'_> {
                 report,
                 is_whole: true,
             };
-            match merge.run(earlier, previewed.entry(*target).or_default()).await? {
+            match merge.run(past, previewed.entry(*target).or_default()).await? {
                 // A later run needs it to know which chosen writes have stayed.
                 true if report.conflicting.contains(&id) => report
                     .left_out

@@ -24,7 +24,7 @@ const ROWS_MAX: usize = 1_000;
 pub(in crate::history) struct Marks {
     /// Conversions for which the undo fails unless it is partial.
     pub(in crate::history) refused: Vec<String>,
-    /// Statements of which only some dropped collections are kept. The undo fails for them too.
+    /// Statements of which only a part has a history. The undo fails for them too.
     pub(in crate::history) missing: Vec<String>,
     /// Steps without history, which may have destroyed the only other copy of something.
     pub(in crate::history) unknown: Vec<String>,

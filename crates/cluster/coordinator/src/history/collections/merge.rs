@@ -4,10 +4,9 @@
 //!
 //! Always holds: a merge only adds. Each document of the source is in the target afterwards, or is listed as a conflict.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{Code, CollectionId, Error, IndexId, Namespace, Result, StatementId, Timestamp};
+use base::{Code, CollectionId, Error, IndexId, Namespace, Result};
 use catalog::{CollectionOptions, CollectionRecord, Command, IndexSpec, Reply};
 use cluster::OperationContext;
 use cluster::command::{CreateIndexesCommand, ReadSpec, WriteCommand, WriteStatement};
@@ -16,7 +15,7 @@ use cluster::retry::ends_command;
 use document::DocBuf;
 use futures::FutureExt;
 
-use super::clashes::{Claims, Clashes, Side, Verdict};
+use super::clashes::{Claims, Clashes, Side, TargetPast, Verdict};
 use crate::history::History;
 use crate::history::documents::{EXPIRED, Expiry, Forecast, Pages};
 use crate::history::report::{Conflict, Report};
@@ -61,10 +60,10 @@ pub(super) fn copies_validator(source: &CollectionRecord, target: &CollectionRec
 }
 
 impl Merge<'_> {
-    /// Returns whether the source is no longer needed. `earlier` has the earlier merges into the target and a time before them.
+    /// Returns whether the source is no longer needed.
     pub(super) async fn run(
         mut self,
-        earlier: Option<(&BTreeSet<StatementId>, Timestamp)>,
+        past: Option<TargetPast<'_>>,
         previewed: &mut Previewed,
     ) -> Result<bool> {
         let (source, target) = (Arc::clone(&self.source.0), Arc::clone(&self.target.0));
@@ -80,8 +79,8 @@ impl Merge<'_> {
                 .filter(|spec| spec.options.unique),
         );
         let mut claims = Claims::new(self.history, self.cx, unique);
-        if let Some((merges, since)) = earlier {
-            claims.add_copies(&target, merges, since).boxed().await?;
+        if let Some(past) = past {
+            claims.add_events(&target, past).boxed().await?;
         }
         claims.add_documents(&target, self.forecast, Side::Target).boxed().await?;
         for other in &previewed.sources {
@@ -206,6 +205,11 @@ impl Merge<'_> {
                         None => documents.push(document),
                     },
                     Some(Verdict::Present) => self.report.already_undone += 1,
+                    Some(Verdict::Deleted) => self.not_copied(
+                        &document,
+                        "deleted",
+                        "A later statement has deleted its _id. Insert it again if you need it",
+                    ),
                     Some(Verdict::IdTaken) => {
                         self.not_copied(&document, "idTaken", "Another document has its _id")
                     }

@@ -144,7 +144,9 @@ impl Arrangement<'_> {
                     missing.add(cause, is_own && is_later);
                 }
             }
-            for name in altered(Alteration::Unlogged).filter(|name| is_here(name)) {
+            for name in
+                altered(Alteration::Unlogged).filter(|name| is_here(name) || is_later && vicinity.may_copy)
+            {
                 missing.add(
                     format!("{} had no change log for a while", sight.shown_change(None, name, entry.time).1),
                     false,
@@ -152,12 +154,16 @@ impl Arrangement<'_> {
             }
         }
         let unlogged = journal.catalog.active().filter(|record| {
-            record.options.skips_change_log && is_here(&record.namespace) && !record.namespace.is_temporary()
+            record.options.skips_change_log
+                && !record.namespace.is_temporary()
+                && (is_here(&record.namespace) || vicinity.may_copy && record.options.time_series.is_none())
         });
-        let unlogged = Vec::from_iter(unlogged);
-        for record in changes.maybe_written(unlogged, (vicinity.since, now)).await {
-            missing
-                .add(format!("{} has no change log, and was written", sight.shown(&record.namespace)), false);
+        let (here, elsewhere) = unlogged.partition(|record| is_here(&record.namespace));
+        for (records, since) in [(here, vicinity.since), (elsewhere, vicinity.first)] {
+            for record in changes.maybe_written(records, (since, now)).await {
+                let name = sight.shown(&record.namespace);
+                missing.add(format!("{name} has no change log, and was written"), false);
+            }
         }
         Ok(())
     }

@@ -49,7 +49,7 @@ impl Reads {
 pub(in crate::history) struct UnitId {
     /// An undo in batches is one statement with several commits.
     #[n(0)]
-    pub(super) commit: Timestamp,
+    pub(in crate::history) commit: Timestamp,
     #[n(1)]
     pub(super) statement: StatementId,
 }
