@@ -59,7 +59,7 @@ enum Claimant {
     /// A document of a [`Side::EarlierSource`].
     #[n(3)]
     Earlier,
-    /// A client has deleted this `_id` in the collection in use, whether or not it has found a document.
+    /// A delete of this `_id` has found nothing in the collection in use. One that has found a document has meant that new one.
     #[n(4)]
     Delete,
 }
@@ -165,7 +165,6 @@ impl<'a> Claims<'a> {
             for past in &events {
                 let event = &past.logged.event;
                 let Some((stamp, key)) = event.stamp.as_ref().zip(event.id_key()) else { continue };
-                let is_delete = event.change == Change::Delete || event.is_missed_delete();
                 let (claimant, digest) = match &event.change {
                     Change::Insert(copy) if is_merge(stamp) && merges.contains(&stamp.statement) => {
                         (Claimant::Copy(true), wide_hash(copy.bytes()))
@@ -173,9 +172,7 @@ impl<'a> Claims<'a> {
                     _ if merges.iter().any(|merge| undo_of(*merge) == stamp.statement) => {
                         (Claimant::Copy(false), [0; 16])
                     }
-                    _ if is_delete && !stamp.author.is_undo() && !chooser.has(past) => {
-                        (Claimant::Delete, [0; 16])
-                    }
+                    _ if event.is_missed_delete() && !chooser.has(past) => (Claimant::Delete, [0; 16]),
                     _ => continue,
                 };
                 self.add(&key, Claim { claimant, index: None, digest })?;
