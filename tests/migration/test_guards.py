@@ -155,6 +155,37 @@ def test_a_cutover_tells_deletes_from_expiry(sides):
     migration.run(DIFFERS, "the source: shop.carts was written in the source after the cutover", "cutover")
 
 
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_renewal_in_the_target_excuses_expiry_and_no_delete(sides, is_replaced):
+    old, new, migration = sides
+
+    def renew(key):
+        for seconds in (1, 2):
+            if is_replaced:
+                new.sessions.replace_one({"_id": key}, {"at": later(seconds)})
+            else:
+                new.sessions.update_one({"_id": key}, {"$set": {"at": later(seconds)}})
+
+    old.client.admin.command("setParameter", ttlMonitorEnabled=False)
+    try:
+        new.client.admin.command("setParameter", ttlMonitorEnabled=False)
+        old.sessions.create_index("at", expireAfterSeconds=3_600)
+        old.sessions.insert_many({"_id": key, "at": later(age)} for key, age in [("due", -7_200), ("again", -7_200), ("revoked", 0)])
+        copy(migration)
+        migration.run(0, "Start the application", "cutover")
+        new.sessions.update_one({"_id": "due"}, {"$set": {"page": 1}})
+        renew("due")
+        new.sessions.delete_one({"_id": "again"})
+        new.sessions.insert_one({"_id": "again", "at": later(0)})
+    finally:
+        old.client.admin.command("setParameter", ttlMonitorEnabled=True)
+    until(lambda: old.sessions.count_documents({}) == 1, "the expiry")
+    migration.run(0, "Start the application", "cutover")
+    old.sessions.delete_one({"_id": "revoked"})
+    renew("revoked")
+    migration.run(DIFFERS, "shop.sessions was written in the source after the cutover", "cutover")
+
+
 def test_users_and_collections_in_admin_are_not_passed_over(sides):
     old, new, migration = sides
     try:

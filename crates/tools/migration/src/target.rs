@@ -71,6 +71,21 @@ impl TargetServer {
         Ok(false)
     }
 
+    /// A document as it was before its last changes in a period. `None` if the history does not have that version.
+    pub(crate) async fn version_before(
+        &self,
+        name: &Namespace,
+        id: &Id,
+        since: Timestamp,
+        until: Timestamp,
+    ) -> Result<Option<DocBuf>> {
+        let command =
+            doc! { "psdbHistory": name.full_name(), "id": id.value(), "since": since, "until": until };
+        let reply = self.server.run("admin", command).await?;
+        let is_whole = reply.get_array("gaps").is_ok_and(Vec::is_empty);
+        Ok(reply.get_document("earlier").ok().filter(|_| is_whole).and_then(|it| DocBuf::encode(it).ok()))
+    }
+
     /// Makes it refuse other clients' writes to exactly these full names.
     pub(crate) async fn reserve(&self, names: &BTreeSet<String>) -> Result<()> {
         let command = doc! { "psdbMigration": 1, "collections": Vec::from_iter(names) };

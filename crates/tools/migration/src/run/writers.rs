@@ -1,11 +1,11 @@
 //! Notices the writers of the source, during a cutover and after it.
 //!
-//! Most writes have events. A delete is taken for expiry only if the target's copy of the document has expired. What has no events is read
+//! Most writes have events. A delete is taken for expiry only if the document had expired as it was copied. What has no events is read
 //! again, and compared with what the cutover has copied: time series, users and roles, search indexes, and the definitions of old sources.
 //!
 //! Always holds: nothing here changes the target.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use base::words::listed;
 use bson::{Timestamp, doc};
@@ -13,7 +13,7 @@ use bson::{Timestamp, doc};
 use super::Migrator;
 use crate::access::Access;
 use crate::definition::{Definition, Kind};
-use crate::events::Event;
+use crate::events::{Event, time_of};
 use crate::expiry::{Expiry, end_ms};
 use crate::id::{IDS_IN_GROUP, Id, groups};
 use crate::{Error, Result, search_indexes};
@@ -49,40 +49,68 @@ impl Migrator<'_> {
         deleted: &HashMap<Id, Timestamp>,
     ) -> Result<bool> {
         let (expiry, ids) = (Expiry::of(definition), Vec::from_iter(deleted.keys().cloned()));
-        let mut early = HashSet::new();
+        let mut early = HashMap::new();
         for group in groups(&ids, IDS_IN_GROUP) {
             let mut copies = self.target.these(&definition.name, group).await?;
             while let Some(documents) = copies.next().await? {
                 for copy in &documents {
                     let id = Id::of(copy)?;
-                    if deleted.get(&id).is_none_or(|time| expiry.time_ms(copy) >= end_ms(*time)) {
-                        early.insert(id);
+                    let Some(deleted_ms) = deleted.get(&id).copied().map(end_ms) else { return Ok(true) };
+                    if expiry.time_ms(copy) >= deleted_ms {
+                        early.insert(id, deleted_ms);
                     }
                 }
             }
         }
-        // After the cutover, the application may have given the copy a later date.
-        if let Some(token) =
-            self.state.cutover.and(self.state.target_token.as_ref()).filter(|_| !early.is_empty())
-        {
-            let mut filter =
-                doc! { "ns.db": &definition.name.database, "ns.coll": &definition.name.collection };
-            filter.extend(expiry.renewals());
-            let excuse = async |events: Vec<Event>| {
-                for id in events.iter().filter_map(|event| event.id.as_ref()) {
-                    early.remove(id);
+        Ok(!early.is_empty() && !self.had_expired_before_renewal(definition, &early).await?)
+    }
+
+    /// After the cutover, the application may have given copies later dates. Returns whether that explains all of `deleted_ms`: whether
+    /// each document had expired by that time with the date that it had at the cutover.
+    async fn had_expired_before_renewal(
+        &self,
+        definition: &Definition,
+        deleted_ms: &HashMap<Id, i64>,
+    ) -> Result<bool> {
+        // Only after a true cutover are all events after the token the application's.
+        let token =
+            self.state.cutover.and(self.state.target_token.as_ref()).filter(|_| self.state.missing.is_none());
+        let Some((token, cutover)) = token.zip(token.and_then(time_of)) else { return Ok(false) };
+        let (name, expiry) = (&definition.name, Expiry::of(definition));
+        let unknown = || {
+            self.progress.say(format!(
+                "the target's history does not go back to the cutover. So a document of {name} that has expired in the source counts \
+                 as deleted if the application has renewed it in the target"
+            ));
+            Ok(false)
+        };
+        let mut filter = doc! { "ns.db": &name.database, "ns.coll": &name.collection };
+        filter.extend(expiry.renewals());
+        let mut first_changes = HashMap::new();
+        let note_first = async |events: Vec<Event>| {
+            for event in events {
+                if let Some(id) = event.id.clone().filter(|id| deleted_ms.contains_key(id)) {
+                    first_changes.entry(id).or_insert(event);
                 }
-                Ok(())
+            }
+            Ok(())
+        };
+        if !self.target.read_log(doc! { "startAfter": token }, filter, note_first).await? {
+            return unknown();
+        }
+        if first_changes.len() < deleted_ms.len() {
+            return Ok(false);
+        }
+        // A copy that was deleted is gone on both sides, and the document with its id is a new one.
+        for (id, renewal) in first_changes.iter().filter(|(_, event)| event.operation != "delete") {
+            let Some(copy) = self.target.version_before(name, id, cutover, renewal.time).await? else {
+                return unknown();
             };
-            if !self.target.read_log(doc! { "startAfter": token }, filter, excuse).await? {
-                self.progress.say(format!(
-                    "the target's change log does not go back to the cutover. So a document of {} that has expired in the source counts \
-                     as deleted if the application has renewed it in the target",
-                    definition.name
-                ));
+            if deleted_ms.get(id).is_none_or(|deleted_ms| expiry.time_ms(&copy) >= *deleted_ms) {
+                return Ok(false);
             }
         }
-        Ok(!early.is_empty())
+        Ok(true)
     }
 
     /// Adds the time series to `written` that the source no longer has as they were copied.
