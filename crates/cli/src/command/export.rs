@@ -50,6 +50,9 @@ pub(super) struct Arguments {
     /// $TMPDIR until the last document is read].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     columns: Vec<String>,
+    /// CSV and workbooks: write a nested document as one cell of JSON, and allow field names such as "a.b". Import the file with --flat.
+    #[arg(long, conflicts_with = "columns")]
+    flat: bool,
     /// CSV: write no apostrophe before text that a spreadsheet would run as a formula, such as =1+1, and no zero after 1.125.
     #[arg(long)]
     verbatim: bool,
@@ -125,6 +128,7 @@ fn write_options(arguments: &Arguments) -> Result<WriteOptions, Failure> {
         compression: name.compression,
         canonical: arguments.canonical,
         columns: arguments.columns.clone(),
+        flat: arguments.flat,
         verbatim: arguments.verbatim,
     })
 }

@@ -18,7 +18,7 @@ use crate::name::Compression;
 use crate::options::Format;
 use crate::problem::excerpt;
 use crate::selection::Selection;
-use crate::table::{CELLS_MAX, Scratch, has_syntax, is_deceptive, is_path};
+use crate::table::{CELLS_MAX, Scratch, first_element, has_syntax, is_deceptive, is_path};
 
 /// Most bytes of the documents before the header that are kept in memory. The others wait in a temporary file.
 const WAITING_BYTES_MAX: usize = 8 << 20;
@@ -34,6 +34,8 @@ pub struct WriteOptions {
     pub canonical: bool,
     /// Tables: the dotted paths to write. If there is none, those of all documents.
     pub columns: Vec<String>,
+    /// Tables without given columns: whether a nested document is one cell, so that no name of a column is a path.
+    pub flat: bool,
     /// Delimited text: whether text that a spreadsheet would run as a formula gets no apostrophe, and `1.125` no further zero.
     pub verbatim: bool,
 }
@@ -79,10 +81,11 @@ impl Writer {
         Ok(Writer {
             out: BufWriter::with_capacity(1 << 16, sink),
             records: 0,
-            paths: options
-                .columns
-                .is_empty()
-                .then(|| Paths { is_for_sheet: options.format == Format::Xlsx, ..Paths::default() }),
+            paths: options.columns.is_empty().then(|| Paths {
+                is_for_sheet: options.format == Format::Xlsx,
+                is_flat: options.flat,
+                ..Paths::default()
+            }),
             selection: Selection::new(&options.columns),
             waiting: options
                 .format
@@ -146,6 +149,9 @@ impl Writer {
         let Some(waiting) = self.waiting.take() else { return Ok(()) };
         let mut waiting = waiting.into_inner().map_err(|error| cannot_wait(error.into_error()))?;
         if let Some(paths) = &self.paths {
+            if let Some(name) = first_element(&paths.ordered).filter(|_| !paths.is_flat) {
+                return Err(taken_for_path(name));
+            }
             self.options.columns.clone_from(&paths.ordered);
         }
         if self.options.format == Format::Xlsx {
@@ -215,6 +221,13 @@ fn unlike_thousands(mut double: String) -> String {
     double
 }
 
+fn taken_for_path(name: &str) -> io::Error {
+    io::Error::other(format!(
+        "an import would take the name of the field {} for a path into a document or an array; export and import with --flat, or as JSON",
+        excerpt(name)
+    ))
+}
+
 fn cannot_wait(error: io::Error) -> io::Error {
     io::Error::other(format!(
         "cannot keep the rows in a temporary file until all fields are known: {error}; name the columns, or set TMPDIR"
@@ -242,6 +255,7 @@ struct Paths {
     positions: HashMap<String, usize>,
     /// Whether each path must fit a sheet.
     is_for_sheet: bool,
+    is_flat: bool,
 }
 
 impl Paths {
@@ -256,7 +270,10 @@ impl Paths {
         let mut path = prefix.to_owned();
         for (name, value) in document {
             path.replace_range(prefix.len().., name);
-            if let Some(inner) = nested(value, &path) {
+            if !self.is_flat && is_path(name) {
+                return Err(taken_for_path(name));
+            }
+            if let Some(inner) = nested(value, &path).filter(|_| !self.is_flat) {
                 self.place(inner, &format!("{path}."), cells)?;
                 continue;
             }
@@ -264,11 +281,8 @@ impl Paths {
                 Some(position) => *position,
                 None => self.add(&path)?,
             };
-            if cells.get_mut(position).is_some_and(|cell| cell.replace(value).is_some()) {
-                return Err(io::Error::other(format!(
-                    "a document has two fields for the column {}; export it as JSON",
-                    excerpt(&path)
-                )));
+            if let Some(cell) = cells.get_mut(position) {
+                *cell = Some(value);
             }
         }
         Ok(())
@@ -276,6 +290,11 @@ impl Paths {
 
     /// Documents whose names are data can have more paths than the memory holds.
     fn add(&mut self, path: &str) -> io::Result<usize> {
+        if path.is_empty() {
+            return Err(io::Error::other(
+                "a column cannot have the empty name of a field; name the columns, or export as JSON",
+            ));
+        }
         let position = self.ordered.len();
         if self.is_for_sheet {
             SheetWriter::check_column(position, path)?;

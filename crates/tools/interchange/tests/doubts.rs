@@ -58,6 +58,7 @@ fn ordinary_tables_get_no_warning() {
         "name,lat,lon\nBerlin,52.521,13.405\nMunich,48.137,11.57\n",
         "Classifier,F1-score\nForest,0.91\nBayes,0.85\n",
         "price,opening_balance,debt_to_equity\n1.45,10.50,1.25\n2.30,11.25,0.4\n5.00,1.00,1\n",
+        "name,discount\na,0.10\nb,0.15\n",
         "name,price_from\na,0.25\nb,1.50\n",
         "name,weight\na,3.5\nb,4.20\nc,12.99\n",
         "name,v\nTotal Recall,1\nAverage,2\nNorth Total,3\n",
@@ -184,6 +185,85 @@ fn a_table_above_a_wider_one_is_no_title() {
 }
 
 #[test]
+fn a_table_of_text_above_a_wider_one_is_no_title() {
+    let wider = format!("name,email,age\n{}", "Eve,eve@example.com,31\n".repeat(30));
+    for above in [
+        format!("name,email\n{}", "Ada,ada@example.com\n".repeat(20)),
+        "name,email\nAda,ada@example.com\n".to_owned(),
+        "Ada,Bonn\nBob,Ulm\nCy,Rome\n\n".to_owned(),
+        "name\nAda Lovelace\n".to_owned(),
+        "ada\nbob\ncy\n".to_owned(),
+    ] {
+        assert_eq!(readings(&format!("{above}{wider}"), "table of their own")[0].documents.len(), 30);
+    }
+    for title in ["Our staff\nAs of March\nNot for print\n\n", "By:,Ada\nFor:,Bob\nIn:,Bonn\n\n"] {
+        csv(&format!("{title}{wider}")).warns("is skipped", Some(Setting::SkipLines));
+    }
+}
+
+#[test]
+fn the_header_of_a_joined_file_with_other_columns_is_no_row() {
+    let first = format!("name,city,job\n{}", "Ada,Bonn,cook\n".repeat(300));
+    for second in
+        ["city,name,job\nUlm,Bob,vet\n", "name,city\nBob,Ulm\n", "\u{feff}id,name,city,job\n1,Bob,Ulm,vet\n"]
+    {
+        let both = readings(&format!("{first}{second}"), "another table");
+        assert_eq!(both[0].documents.len() + both[0].rejected.len(), 302);
+        assert_eq!(both[1].documents[0].get_str("name").ok(), Some("Bob"));
+    }
+}
+
+#[test]
+fn positions_times_and_days_prove_no_decimal_point_at_any_delimiter() {
+    for delimiter in [",", ";", "\t", "|"] {
+        for (first, second) in
+            [("1.1", "1.2"), ("1", "1.1"), ("24.12", "25.12"), ("24.09", "5.7"), ("8.35", "9.05")]
+        {
+            let text = format!("k;part;stock\n{first};bolt;1.250\n{second};nut;12.000\n");
+            let both = readings(&text.replace(';', delimiter), "stock");
+            assert_eq!(both[1].documents[1].get_i32("stock").ok(), Some(12_000), "{text}");
+        }
+    }
+    for (first, second) in [("-1.5", "2.5"), ("3.75", "4.2")] {
+        csv(&format!("x,y\n{first},1.250\n{second},2.125\n")).is_clean();
+    }
+}
+
+#[test]
+fn one_column_of_numbers_with_commas_is_not_split_silently() {
+    are(
+        readings("12,50\n3,99\n7,15\n", "part of numbers"),
+        &[
+            "{column1: 12.5}, {column1: 3.99}, {column1: 7.15}",
+            "{column1: 12, column2: 50}, {column1: 3, column2: 99}, {column1: 7, column2: 15}",
+        ],
+    );
+    readings("Weight, kg\n12,5\n120\n-7,25\n", "part of numbers")[0]
+        .has("{'Weight, kg': 12.5}, {'Weight, kg': 120.0}, {'Weight, kg': -7.25}");
+    for text in ["1,234.50\n2,000.75\n", "1.234,50\n3,99\n", "Price, net, EUR\n12,50 €\n3,99 €\n"] {
+        readings(text, "part of numbers");
+    }
+    for text in ["x,y\n12,50\n3,99\n", "x, y\n12, 50\n3, 99\n", "x, y\n12,5.5\n3,9\n"] {
+        assert_eq!(csv(text).columns.len(), 2, "{text}");
+    }
+    read_with("a.csv", "12,50\n", options!(columns: vec!["x".into(), "y".into()])).has("{x: 12, y: 50}");
+}
+
+#[test]
+fn nine_digits_in_three_groups_may_be_a_code() {
+    are(
+        readings("name,v\na,123.456.789\nb,987.654.321\n", "a code"),
+        &[
+            "{name: 'a', v: 123456789}, {name: 'b', v: 987654321}",
+            "{name: 'a', v: '123.456.789'}, {name: 'b', v: '987.654.321'}",
+        ],
+    );
+    for other in ["1.234.567", "250.100.000", "12"] {
+        assert_eq!(csv(&format!("name;v\na;123.456.789\nb;{other}\n")).columns[1].kind, ColumnType::Int);
+    }
+}
+
+#[test]
 fn each_reading_settles_all_doubts_unless_they_are_too_many() {
     let rows = "name;weight\nbolt;1.250\n# pending;2\n";
     let all = readings(rows, "a comment");
@@ -200,11 +280,9 @@ fn each_reading_settles_all_doubts_unless_they_are_too_many() {
 
 #[test]
 fn times_and_versions_prove_no_decimal_point() {
-    for (delimiter, name, words) in
-        [(";", "v", "people"), (",", "time", "time"), ("\t", "version", "version")]
-    {
+    for (delimiter, name) in [(";", "v"), (",", "time"), ("\t", "version")] {
         let text = format!("city;people;{name}\nTurin;843.839;10.30\nGenoa;558.745;11.45\n");
-        let all = readings(&text.replace(';', delimiter), words);
+        let all = readings(&text.replace(';', delimiter), "people");
         assert!(all.iter().any(|reading| reading.documents[0].get_i32("people").is_ok()), "{all:?}");
     }
     readings("position;part;stock\n1.1;bolt;1.250\n1.2;nut;2.375\n", "stock");
@@ -243,6 +321,7 @@ fn periods_times_and_versions_never_become_numbers_silently() {
         ("v", "1.2024", "10.2024"),
         ("v", "2024.10", "2024.11"),
         ("v", "1.9", "1.10"),
+        ("sdk", "3.10", "3.12"),
         ("v", "2.10", "2.1\nc,2.35"),
         ("v", "200.10", "200.1\nc,200.35"),
         ("appVersion", "1.10", "1.11"),

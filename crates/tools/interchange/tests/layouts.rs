@@ -92,6 +92,9 @@ fn titles_are_skipped_with_a_warning() {
         csv(text).has(TEE).warns("is skipped", Some(Setting::SkipLines));
     }
     csv("By,Ada,\nOn,2024-01-01,\n,,\na,b,c\nx,y,z\n").has("{a: 'x', b: 'y', c: 'z'}");
+    csv("Sales 2025\n\nprice\n1.5\n2.5\n")
+        .has("{price: 1.5}, {price: 2.5}")
+        .warns("is skipped", Some(Setting::SkipLines));
     csv("Who,,What,\na,b,c,d\nx,y,1,2\n").has("{a: 'x', b: 'y', c: 1, d: 2}");
     read_with("a.csv", "a,b\nname,count\nTee,3\n", options!(skip_lines: Some(1))).has(TEE).is_clean();
     read_with("a.csv", "a,\nb,c\nd,1\n", options!(skip_lines: Some(0), header: Some(true)))

@@ -14,6 +14,7 @@ fn write(name: &str, verbatim: bool, documents: &[Document]) -> Vec<u8> {
         compression: name.compression,
         canonical: true,
         columns: Vec::new(),
+        flat: false,
         verbatim,
     };
     let mut writer = Writer::new(Box::new(file.reopen().expect("opens")), options).expect("a writer");
@@ -127,8 +128,48 @@ fn a_table_has_the_fields_that_begin_late() {
     for name in ["a.csv", "a.tsv", "a.xlsx"] {
         assert_eq!(read(name, write(name, false, &documents)).documents, documents, "{name}");
     }
-    let clash = workbook([doc! { "a.b": 1, "a": { "b": 2 } }]).expect_err("refused");
-    assert!(clash.to_string().contains("two fields"), "{clash}");
+}
+
+#[test]
+fn a_name_that_would_come_back_as_a_path_needs_a_flat_table() {
+    for document in [
+        doc! { "a.b": 1 },
+        doc! { "a.b": 1, "a": { "b": 2 } },
+        doc! { "a.b": { "c": 1 } },
+        doc! { "t[0]": "a" },
+        doc! { "t[1].n": 1, "t[0].n": 2 },
+    ] {
+        for format in [Format::Csv, Format::Xlsx] {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            let export = |flat| {
+                let options = WriteOptions {
+                    format,
+                    compression: None,
+                    canonical: false,
+                    columns: Vec::new(),
+                    flat,
+                    verbatim: false,
+                };
+                let mut writer = Writer::new(Box::new(file.reopen()?), options)?;
+                writer.write(document.clone())?;
+                writer.finish()
+            };
+            assert!(export(false).expect_err("refused").to_string().contains("--flat"), "{document}");
+            assert_eq!(std::fs::read(file.path()).expect("reads"), b"");
+            export(true).expect("writes");
+            let (name, bytes) = (
+                if format == Format::Csv { "a.csv" } else { "a.xlsx" },
+                std::fs::read(file.path()).expect("reads"),
+            );
+            assert_eq!(
+                read_with(name, bytes, options!(flat: true)).documents,
+                std::slice::from_ref(&document)
+            );
+        }
+    }
+    let plain = "{'No.': 1, 'PM2.5': 2, 'Area[1]': 3, a: {'b.c': 4, 't[0]': 5}}";
+    round_trip(plain, "No.,PM2.5,Area[1],a").has(plain).is_clean();
+    assert!(workbook([doc! { "": 1 }]).expect_err("refused").to_string().contains("empty name"));
 }
 
 #[test]
@@ -196,6 +237,7 @@ fn workbook(documents: impl IntoIterator<Item = Document>) -> std::io::Result<Wr
         compression: None,
         canonical: false,
         columns: Vec::new(),
+        flat: false,
         verbatim: false,
     };
     let mut writer = Writer::new(Box::new(std::io::sink()), options)?;
@@ -265,6 +307,7 @@ fn a_given_column_is_filled_or_reported() {
             compression: None,
             canonical: false,
             columns,
+            flat: false,
             verbatim: false,
         };
         let mut writer = Writer::new(Box::new(file.reopen().expect("opens")), options).expect("a writer");

@@ -49,7 +49,8 @@ impl<'c> Chooser<'c> {
             && !profiles.iter().any(|profile| profile.is_foreign);
         let has_points = profiles.iter().any(|profile| profile.evident_mark() == Some(DecimalMark::Point));
         let expects_points = delimiter == Some(b',') || (has_points && delimiter != Some(b';'));
-        let marked = profiles.iter().filter_map(|profile| witness(profile, delimiter, expects_points));
+        let named = heading.names.iter().zip(profiles);
+        let marked = named.filter_map(|(name, profile)| witness(name, profile, delimiter, expects_points));
         Chooser {
             options,
             expects_points,
@@ -374,18 +375,21 @@ fn about(column: &str, what: &str) -> String {
 }
 
 /// The mark and the numbers of a column that shows how the file writes numbers. A column that has needed an option does not.
-fn witness(
-    profile: &Profile,
+fn witness<'p>(
+    name: &str,
+    profile: &'p Profile,
     delimiter: Option<u8>,
     expects_points: bool,
-) -> Option<(DecimalMark, &Numbers)> {
+) -> Option<(DecimalMark, &'p Numbers)> {
     let mark = profile.evident_mark().filter(|_| profile.given_mark.is_none())?;
     let numbers = profile.with(mark);
+    // Between semicolons, a decimal point is too unusual for a name to vouch for it.
+    let is_amount = delimiter != Some(b';') && names_an_amount(name);
     // Times, positions and addresses have points in every country, and lists have commas.
     let may_be_text = (profile.given.is_none() && profile.texts.any())
         || numbers.codes.any()
         || (numbers.doubtful.any() && !numbers.has_fractions)
-        || (delimiter == Some(b';') && (numbers.may_be_times() || numbers.may_be_positions()))
+        || (numbers.may_have_parts() && !is_amount)
         || are_lists_plausible(numbers, expects_points);
     (!may_be_text).then_some((mark, numbers))
 }
@@ -402,16 +406,17 @@ fn may_be_code<'n>(name: &str, mark: DecimalMark, numbers: &'n Numbers) -> Optio
     // Neither a fixed number of digits nor the fewest: the zero of `1.10` beside `1.9` may mean something.
     let are_versions =
         numbers.versions == marked.count && numbers.scales.is_some_and(|(fewest, most)| fewest < most);
+    let are_late_versions = numbers.may_be_positions() && numbers.has_padded_version;
     let has_both_marks = numbers.has_evident_groups && numbers.has_fractions;
     let what = if has_both_marks || numbers.wholes == marked.count || names_an_amount(name) {
         return None;
-    } else if (are_versions || numbers.counts_past_nine()) && numbers.padded.any() {
+    } else if (are_versions || are_late_versions || numbers.counts_past_nine()) && numbers.padded.any() {
         return Some((&numbers.padded, "be a version, which needs its last zero"));
     } else if numbers.may_be_times() && (names_a_time(name) || numbers.are_quarter_hours()) {
         "be hours and minutes"
     } else if numbers.periods * 2 > marked.count {
         "be a month with its year"
-    } else if has_points && names_a_code(name) {
+    } else if numbers.are_triples() || (has_points && names_a_code(name)) {
         "be a code"
     } else if !has_points && names_a_sequence(name) {
         "be a list"

@@ -131,6 +131,16 @@ impl Trial {
         {
             return Err(either("two delimiters fit equally well", &[best, rival], options));
         }
+        if best.dialect.delimiter == b',' && options.columns.is_empty() {
+            let lines = run(b';')?;
+            if lines.columns == 1 && best.may_split_numbers(&lines) {
+                return Err(either(
+                    "commas may separate cells, or be part of numbers",
+                    &[&lines, best],
+                    options,
+                ));
+            }
+        }
         if best.dialect.delimiter == b'\t'
             && best.table().iter().all(|row| row.cells().any(|cell| cell.text.contains("  ")))
             && let Some(rival) = run_aligned()?.find(|rival| rival.value_columns() > best.value_columns())
@@ -194,6 +204,20 @@ impl Trial {
                 || Class::of(text, false, &mut Scratch::default()) == Class::Number
         };
         self.table().iter().all(|row| row.cells().all(|cell| is_explained(cell.text)))
+    }
+
+    /// Whether each row that commas split is one number in `lines`, such as `12,50`. The first may be one name, such as `Weight, kg`.
+    fn may_split_numbers(&self, lines: &Trial) -> bool {
+        let whole = |row: &Row| lines.sample.iter().find(|it| it.line == row.line).map(Row::label);
+        let is_number = |text: &str| {
+            let text = number::undecorated(text.trim_end_matches('%'));
+            Class::of(&text, false, &mut Scratch::default()) == Class::Number
+        };
+        let is_name = |text: &str| text.split(',').skip(1).all(|rest| rest.starts_with(' '));
+        let Some((first, below)) = self.table().split_first() else { return false };
+        let mut split = below.iter().filter(|row| row.len() > 1).filter_map(whole).peekable();
+        whole(first).is_some_and(|top| is_number(top) || (is_name(top) && split.peek().is_some()))
+            && split.all(is_number)
     }
 
     /// The number of rows with one cell for each column. The first row defines the columns, and always counts.

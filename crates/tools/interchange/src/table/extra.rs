@@ -3,6 +3,8 @@
 //! Always holds: a row is skipped only if the options skip its kind, or if it repeats the header above a column of values, where it
 //! cannot be data. Any other such row that stands out is a doubt. The kind follows from the row alone, so both passes agree.
 
+use std::collections::HashSet;
+
 use super::class::is_missing;
 use super::header::Heading;
 use super::row::Row;
@@ -17,6 +19,8 @@ use crate::words::names_a_sum;
 pub(super) struct RowFilter {
     /// Empty if there is no header.
     header: Vec<String>,
+    /// Those of its cells that data has seldom by chance, unlike a year or a letter.
+    names: HashSet<String>,
     columns: usize,
     skipped: Vec<RowKind>,
 }
@@ -27,7 +31,9 @@ impl RowFilter {
         if heading.is_above_values && !options.keep_rows.contains(&RowKind::Header) {
             skipped.push(RowKind::Header);
         }
-        RowFilter { header: heading.written.clone(), columns: heading.names.len(), skipped }
+        let is_word = |name: &&String| name.len() > 1 && name.contains(char::is_alphabetic);
+        let names = heading.written.iter().filter(is_word).cloned().collect();
+        RowFilter { header: heading.written.clone(), names, columns: heading.names.len(), skipped }
     }
 
     pub(super) fn has_header(&self) -> bool {
@@ -36,6 +42,16 @@ impl RowFilter {
 
     pub(super) fn skips(&self, row: &Row) -> bool {
         self.skipped.iter().any(|kind| self.is(*kind, row))
+    }
+
+    /// Whether `row` has several names of the header, as that of a joined file with other columns does.
+    fn shares_names(&self, row: &Row) -> bool {
+        let name = |at: usize| self.names.get(row.cell(at).text.trim_start_matches('\u{feff}'));
+        // This runs for each row, so two cells dismiss most rows.
+        name(0).or_else(|| name(1)).is_some() && {
+            let shared = (0..row.len()).filter_map(name).collect::<HashSet<_>>().len();
+            shared > 1 && shared * 2 > row.filled().min(self.names.len())
+        }
     }
 
     fn is(&self, kind: RowKind, row: &Row) -> bool {
@@ -54,6 +70,8 @@ impl RowFilter {
 pub(super) struct ExtraRows {
     comments: Tally,
     headers: Tally,
+    /// Headers with other columns. To skip them would put the values below them into wrong fields.
+    other_headers: Tally,
     hidden: Tally,
     totals: Tally,
     /// The number of rows of data after the last sum.
@@ -79,6 +97,8 @@ impl ExtraRows {
             self.headers.add(label, line);
         } else if filter.skips(row) {
             // The options have decided.
+        } else if filter.shares_names(row) {
+            self.other_headers.add(label, line);
         } else if filter.is(RowKind::Comment, row) && !row.begins_with_code() {
             self.comments.add(label, line);
         } else if filter.is(RowKind::Total, row) {
@@ -105,6 +125,7 @@ impl ExtraRows {
         options: &ReadOptions,
         warnings: &mut Warnings,
     ) -> Result<(), Doubt> {
+        self.check_other_headers(options, warnings)?;
         let (notes, are_notes_rare) = match self.footnotes.any() && !self.has_gaps {
             true => (&self.footnotes, true),
             false => (&self.sentences, !self.has_sentences),
@@ -137,6 +158,28 @@ impl ExtraRows {
             warnings.advise(text.map(|text| Problem::new(text).see(other)));
         }
         Ok(())
+    }
+
+    fn check_other_headers(&self, options: &ReadOptions, warnings: &mut Warnings) -> Result<(), Doubt> {
+        let (rows, line) = (&self.other_headers, self.other_headers.first_line);
+        if !rows.any() || options.keep_rows.contains(&RowKind::Header) {
+            return Ok(());
+        }
+        let text = format!(
+            "a row may be data, or the header of another table, which needs a file of its own: {rows}"
+        );
+        // The options cannot both skip and keep headers.
+        if options.skip_rows.contains(&RowKind::Header) {
+            warnings.advise(Problem::new(text));
+            return Ok(());
+        }
+        let doubt = Doubt::new(text, options)
+            .or(format!("line {line} is data"), |it| it.keep_rows.push(RowKind::Header));
+        Err(match options.skip_lines {
+            Some(_) => doubt,
+            None => doubt
+                .or(format!("the lines above line {line} are skipped"), |it| it.skip_lines = Some(line - 1)),
+        })
     }
 }
 

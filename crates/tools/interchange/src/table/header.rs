@@ -83,7 +83,7 @@ impl Heading {
         if options.skip_lines.is_none() && !has_row_names {
             check_second_row(&table, options)?;
         }
-        if may_be_table(titles) {
+        if may_be_table(titles, first) {
             let text = format!("the lines above line {line} may be a title, or a table of their own");
             return Err(Doubt::new(text, options)
                 .or(format!("the lines above line {line} are skipped"), |it| it.skip_lines = Some(line - 1))
@@ -161,14 +161,30 @@ fn check(names: &[String]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Whether the rows above a header may be data: if one has several cells and begins with a number, or if two such rows have a number.
-fn may_be_table(titles: &[Row]) -> bool {
+/// Whether the rows above `header` may be data: if they have numbers, if three have one shape, or if one is a header itself.
+fn may_be_table(titles: &[Row], header: &Row) -> bool {
     let mut scratch = Scratch::default();
-    let rows = titles.iter().filter(|row| row.filled() > 1 && !row.is_comment());
+    let rows: Vec<_> = titles.iter().filter(|row| !row.is_comment()).collect();
     let numbers: Vec<_> = rows
+        .iter()
+        .filter(|row| row.filled() > 1)
         .filter_map(|row| classes(row, &mut scratch).iter().position(|it| *it == Some(Class::Number)))
         .collect();
-    numbers.len() > 1 || numbers.contains(&0)
+    // Neither a line of prose nor that of a form, such as `Author:,Ada`, is like a record.
+    let is_record =
+        |row: &Row| !row.label().ends_with(':') && (row.filled() > 1 || !row.label().contains(' '));
+    let count_alike = |row: &Row| rows.iter().filter(|it| is_record(it) && it.width() == row.width()).count();
+    let is_name = |text: &str| is_usual_name(text) || header.cells().any(|cell| cell.text == text);
+    let heads_next = |pair: &[&Row]| {
+        matches!(pair, [row, next] if is_record(row)
+            && next.line == row.next_line
+            && next.width() <= row.width()
+            && row.cells().filter(|cell| !cell.text.is_empty() && is_name(cell.text)).count() * 2 > row.filled())
+    };
+    numbers.len() > 1
+        || numbers.contains(&0)
+        || rows.iter().any(|row| count_alike(row) > 2)
+        || rows.windows(2).any(heads_next)
 }
 
 /// Whether all rows have more cells than the header.
@@ -340,6 +356,17 @@ fn comment_rows(sample: &[Row]) -> usize {
 fn title_rows(sample: &[Row]) -> usize {
     let Some(first) = sample.first() else { return 0 };
     let usual = usual_width(sample);
+    // Above one column, only a gap and a usual name above values set a title apart.
+    if let [title, header, below @ ..] = sample
+        && (usual, title.width(), header.width()) == (1, 1, 1)
+        && header.line > title.next_line
+        && title.label().contains(' ')
+        && header.label().len() > 2
+        && is_usual_name(header.label())
+        && class_below(below, 0, &mut Scratch::default()).is_some()
+    {
+        return 1;
+    }
     // A data frame's header lacks only the name of its index.
     if first.width() >= usual && (first.filled() * 2 > usual || first.filled() + 1 >= first.width()) {
         return 0;

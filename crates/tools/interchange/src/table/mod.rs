@@ -28,7 +28,7 @@ pub(crate) use delimited::{Delimited, Dialect};
 pub(crate) use dialect::Trial;
 use extra::{ExtraRows, RowFilter};
 pub(crate) use header::Heading;
-pub(crate) use path::is_path;
+pub(crate) use path::{first_element, is_path};
 use profile::Profile;
 pub(crate) use row::{CELLS_MAX, Marking, Row, Rows, sample};
 use shape::Shape;

@@ -20,6 +20,13 @@ pub(crate) fn is_path(name: &str) -> bool {
         && !has_fraction(name)
 }
 
+/// The first of the `names` that a reader takes for an element of an array.
+pub(crate) fn first_element(names: &[String]) -> Option<&str> {
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let has_element = |path: &Vec<Step<'_>>| path.iter().any(|step| matches!(step, Step::Element(_)));
+    names.get(paths(&names, &ReadOptions::default()).iter().position(has_element)?).copied()
+}
+
 fn is_word(part: &str) -> bool {
     !part.is_empty()
         && part.trim() == part

@@ -39,6 +39,12 @@ pub(super) struct Numbers {
     pub(super) periods: u64,
     /// The number of cells such as `1.9` and `1.10`.
     pub(super) versions: u64,
+    /// Whether one of them is like `3.10`, and not like the share `0.10`.
+    pub(super) has_padded_version: bool,
+    /// The number of cells such as `24.12`.
+    days: u64,
+    /// The number of cells such as `123.456.789`, as phone numbers and tax numbers are written.
+    triples: u64,
     /// A bit for each small integer that is followed by `.1`, and by `.10`.
     firsts: u128,
     tenths: u128,
@@ -69,6 +75,18 @@ impl Numbers {
         self.versions > 1 && self.versions == self.marked.count
     }
 
+    /// Whether all points may separate parts, as in positions, times and days. These have points in every country.
+    pub(super) fn may_have_parts(&self) -> bool {
+        let is_first_position = self.firsts != 0 && self.marked.count == 1;
+        let are_days = self.days > 1 && self.days == self.marked.count;
+        self.may_be_positions() || is_first_position || self.may_be_times() || are_days || self.are_triples()
+    }
+
+    /// Whether all numbers have three groups of three digits. Amounts would differ in their lengths, or be round.
+    pub(super) fn are_triples(&self) -> bool {
+        self.triples > 0 && self.triples == self.marked.count && !self.has_unmarked
+    }
+
     /// Whether all fractions may be minutes. Tenths alone, as in `1.5`, are rather a measurement.
     pub(super) fn may_be_times(&self) -> bool {
         self.times > 0 && self.times == self.marked.count && self.scales.is_some_and(|(_, most)| most == 2)
@@ -92,7 +110,12 @@ impl Numbers {
             self.lists += u64::from(may_be_list(text));
             if let Some((before, after)) = text.split_once('.') {
                 self.periods += u64::from(is_period(after, before) || is_period(before, after));
-                self.versions += u64::from(after == "0" || (!after.starts_with('0') && is_in(after, 1..=29)));
+                let is_minor = after == "0" || (!after.starts_with('0') && is_in(after, 1..=29));
+                self.versions += u64::from(is_minor && !before.starts_with(['-', '\u{2212}']));
+                self.has_padded_version |= matches!(after, "10" | "20") && before != "0";
+                self.days += u64::from(after.len() <= 2 && is_in(before, 1..=31) && is_in(after, 1..=12));
+                self.triples +=
+                    u64::from(text.split('.').map(str::len).eq([3; 3]) && !after.ends_with("000"));
                 let bit = || before.parse::<u64>().map_or(0, |major| 1_u128 << (major % 128));
                 match after {
                     "1" => self.firsts |= bit(),
