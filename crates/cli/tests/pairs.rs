@@ -52,10 +52,18 @@ async fn only_w_1_or_an_operator_settles_for_one_disk() {
             assert!(error.contains(advice), "{command}: {error}");
         }
     }
-    let commit = "const s = db.getMongo().startSession(); s.startTransaction({writeConcern: {w: 'majority', wtimeout: 200}}); \
-                  s.getDatabase('shop').orders.insertOne({}); s.commitTransaction()";
-    let committed = first.shell(&["--eval", commit], "");
-    assert!(committed.code != 0 && committed.stderr.contains("psdb node remove n2"), "{}", committed.stderr);
+    for statement in ["insertOne({})", "findOne({})"] {
+        let commit = format!(
+            "const s = db.getMongo().startSession(); s.startTransaction({{writeConcern: {{w: 'majority', wtimeout: 200}}}}); \
+             s.getDatabase('shop').orders.{statement}; s.commitTransaction()"
+        );
+        let committed = first.shell(&["--eval", &commit], "");
+        assert!(
+            committed.code != 0 && committed.stderr.contains("psdb node remove n2"),
+            "{}",
+            committed.stderr
+        );
+    }
     assert_eq!(first.ok(&["count", "shop.new"]), "2\n", "a plain read goes on");
 
     let unasked = first.run(&["node", "remove", "n2"], "");

@@ -89,7 +89,7 @@ impl Chosen {
     /// The statement has succeeded, so its transaction goes on.
     pub(crate) fn complete(self) {
         if let Some(running) = self.running {
-            running.complete();
+            running.complete(&self.cx);
         }
     }
 }
@@ -238,10 +238,11 @@ impl Transactions {
         namespace: Option<&Namespace>,
     ) -> Result<Chosen> {
         let id = TransactionId { session: session_of(cx)?, number };
-        let (running, at) = match starts {
+        let (mut running, at) = match starts {
             true => self.start_transaction(cx, id, namespace).await?,
             false => self.continue_transaction(cx, id).await?,
         };
+        running.notes_collections = self.cluster.catalog.copy().pairs().exist();
         let reads = ReadPreference::default();
         let cx = OperationContext { at: ReadAt::Time(at), txn_number: None, reads, ..cx.clone() };
         self.between_statements(&cx).await?;
@@ -310,6 +311,7 @@ impl Transactions {
             }
             Err(error) => Err(error),
         };
+        self.registry.note_seen(cx, session);
         let unknown = match known {
             Ok(Phase::Committed) => return Ok(()),
             Ok(Phase::Starting | Phase::Aborted) => return Err(aborted(number)),

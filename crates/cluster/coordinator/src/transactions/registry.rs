@@ -106,6 +106,8 @@ struct Transaction {
     cursors: Vec<CursorId>,
     /// The collections that it has written to, from its commit on.
     written: Vec<CollectionId>,
+    /// The collections that its statements have used while the cluster had pairs.
+    seen: BTreeSet<CollectionId>,
     begun: MonoTime,
     /// When it was last seen in use.
     used: MonoTime,
@@ -194,13 +196,19 @@ pub(crate) struct Running {
     number: i64,
     pub(super) is_first: bool,
     pub(super) is_repeated: bool,
+    pub(super) notes_collections: bool,
     is_complete: bool,
     _statement_lock: OwnedMutexGuard<()>,
 }
 
 impl Running {
     /// The statement has succeeded, so its transaction goes on.
-    pub(super) fn complete(mut self) {
+    pub(super) fn complete(mut self, cx: &OperationContext) {
+        if self.notes_collections
+            && let Some(known) = self.transactions.sessions.lock().get_mut(&self.session)
+        {
+            known.seen.append(&mut cx.offload.collections());
+        }
         self.is_complete = true;
     }
 }
@@ -248,6 +256,7 @@ impl TransactionRegistry {
             number: id.number,
             is_first: false,
             is_repeated: false,
+            notes_collections: false,
             is_complete: false,
             _statement_lock: statement_lock,
         }
@@ -280,6 +289,7 @@ impl TransactionRegistry {
             connection: cx.connection,
             cursors: Vec::new(),
             written: Vec::new(),
+            seen: BTreeSet::new(),
             begun: now,
             used: now,
             phase: Phase::Starting,
@@ -343,6 +353,16 @@ impl TransactionRegistry {
     pub(super) fn written_collections(&self, id: TransactionId) -> Option<Vec<CollectionId>> {
         let sessions = self.sessions.lock();
         sessions.get(&id.session).filter(|known| known.number == id.number).map(|known| known.written.clone())
+    }
+
+    /// Adds what the session's transaction has seen to the collections of its commit, whose reply waits for their second copies.
+    pub(super) fn note_seen(&self, cx: &OperationContext, session: SessionId) {
+        let sessions = self.sessions.lock();
+        sessions
+            .get(&session)
+            .iter()
+            .flat_map(|known| &known.seen)
+            .for_each(|id| cx.offload.note_collection(*id));
     }
 
     fn abort_if_old(&self, known: &mut Transaction, now: MonoTime) {
