@@ -164,6 +164,17 @@ def test_a_sharded_collection_comes_back_from_its_conversion(client, db):
     assert (state(db), db.a.options()) == (right, {})
 
 
+def test_each_large_version_of_a_young_collection_is_kept(client, db):
+    shard(db.b, 4)
+    with young(client):
+        fill(db.a, 1_000)
+        for _ in range(4):
+            db.a.aggregate([{"$out": "a"}])
+        fill(db.b, 1_000)
+        db.b.drop()
+    assert [len(history(db[name])["dropped"]) for name in "ab"] == [4, 1]
+
+
 def test_a_drop_that_was_not_kept_withholds_removals(client, db):
     prepare(db)
     with young(client):

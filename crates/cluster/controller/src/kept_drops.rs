@@ -23,6 +23,7 @@ const LARGE_DOCUMENTS: u64 = 1_000;
 const LARGE_BYTES: u64 = 16 << 20;
 /// How long a drop waits for the size of a replica on its node.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+const PREPARED_POLL: Duration = Duration::from_millis(2);
 
 /// The young ones among these collections that are large, or whose size no primary tells.
 pub(crate) async fn find_large(
@@ -52,6 +53,11 @@ async fn sizes_of(cluster: &Cluster, catalog: &Catalog, shards: &[ShardId]) -> B
     let here = |shard: ShardId| async move {
         let replica = cluster.host.shard(shard)?;
         catch_up(cluster, &replica, CATCH_UP_MAX).await.then_some(())?;
+        // A bulk write to several shards is acknowledged while some have only prepared it.
+        let began = cluster.clock.monotonic();
+        while !replica.state().prepared.is_empty() && cluster.clock.monotonic().since(began) < CATCH_UP_MAX {
+            tokio::time::sleep(PREPARED_POLL).await;
+        }
         Some((shard, replica_size(cluster, &replica).await?))
     };
     let mut sizes =

@@ -11,9 +11,6 @@ use super::{nodes, reshard};
 use crate::state::{Catalog, Counters, put_counters};
 use crate::{CollectionRecord, CollectionState, KeptDrop, Reply};
 
-/// No further young collection is kept that is replaced under a name with so many kept ones. A job may do that every minute.
-const REPLACED_MAX: usize = 3;
-
 /// When a command is evaluated, and for which statement.
 #[derive(Clone, Copy)]
 pub(super) struct Occasion<'a> {
@@ -40,14 +37,6 @@ pub(super) fn is_worth_keeping(catalog: &Catalog, record: &CollectionRecord, occ
     record.may_be_kept() && (!catalog.is_young(record, occasion.time) || occasion.large.contains(&record.id))
 }
 
-fn is_replaced_often(catalog: &Catalog, record: &CollectionRecord) -> bool {
-    let replaced = catalog.collections().filter(|other| {
-        other.kept_drop.as_ref().is_some_and(|kept| kept.successor.is_some())
-            && other.namespace == record.namespace
-    });
-    replaced.count() >= REPLACED_MAX
-}
-
 /// Writes and returns the record of a collection after its drop.
 pub(super) fn put_dropped(
     catalog: &Catalog,
@@ -63,9 +52,6 @@ pub(super) fn put_dropped(
     };
     let is_kept = match circumstance {
         Circumstance::Undo | Circumstance::Converted => !record.log.switch.is_unused(),
-        Circumstance::ReplacedBy(_) if catalog.is_young(record, time) => {
-            is_worth_keeping(catalog, record, occasion) && !is_replaced_often(catalog, record)
-        }
         _ => is_worth_keeping(catalog, record, occasion),
     };
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
