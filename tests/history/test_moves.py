@@ -119,12 +119,12 @@ COMPUTATIONS = {
 
 
 @pytest.mark.parametrize("computation", COMPUTATIONS)
-@pytest.mark.parametrize("loss", ["delete", "unset", "own overwrite"])
+@pytest.mark.parametrize("loss", ["delete", "unset", "overwrite"])
 def test_what_was_computed_stays_if_its_source_is_gone(db, other, computation, loss):
     db.c.insert_one({"_id": 7, "cents": 99})
     choice = chosen(db, COMPUTATIONS[computation])
-    if loss == "own overwrite":
-        db.a.update_one({"_id": 1}, {"$set": {"price": 8}})
+    if loss == "overwrite":
+        other.a.update_one({"_id": 1}, {"$set": {"price": 8}})
     else:
         OWN_REMOVALS[loss](other)
     assert_withheld(db, choice)
@@ -385,7 +385,7 @@ def test_removals_that_cannot_be_the_other_half_withhold_nothing(db, other):
     other.scratch.drop()
     other.a.insert_one({"_id": "session"})
     other.a.delete_one({"_id": "session"})
-    other.a.update_one({"_id": 2}, {"$inc": {"price": 1}})
+    other.a.update_one({"_id": 2}, {"$set": {"note": "new"}})
     assert (undo(db.client, 1, **choice)["outcome"], db.a.distinct("wrong"), db.b.count_documents({})) == ("all", [], 0)
 
 
@@ -706,9 +706,58 @@ def test_a_copy_stays_if_the_earlier_delete_of_its_original_is_forgotten(db, oth
     assert undo(db.client, [last(db.b, 1)])["outcome"] == "nothing"
 
 
-def test_a_counter_is_no_copy_of_another_one(db):
-    statements = [update(db, key, {"$inc": {"views": 1}}) for key in (0, 0, 0, 1, 1)]
-    assert undo(db.client, statements[-1:])["outcome"] == "all"
+def test_the_second_half_of_an_exchange_of_small_numbers_stays(db):
+    db.b.insert_many({"_id": n, "seat": 7 + n} for n in range(2))
+    statements = [update(db, key, {"$set": {"seat": seat}}, "b") for key, seat in ((0, 8), (1, 7))]
+    assert undo(db.client, statements[1:])["outcome"] == "nothing"
+
+
+def test_an_exchange_of_numbers_is_not_undone_by_half(db, other):
+    choice = chosen(db, lambda db: db.a.bulk_write([UpdateOne({"_id": key}, {"$set": {"price": price}}) for key, price in ((0, 3.5), (1, 2.5))]))
+    update(other, 1, {"$set": {"price": 9}})
+    assert (undo(db.client, 1, **choice)["outcome"], db.a.find_one(0)["price"]) == ("nothing", 3.5)
+
+
+@pytest.mark.parametrize(("earlier", "copy"), [(False, "$active"), (None, {"admin": "$active"}), ([], [1, 0, 1])])
+def test_copied_flags_stay_if_their_source_is_unset(db, earlier, copy):
+    db.a.update_many({}, {"$set": {"flags": earlier}})
+    choice = chosen(db, lambda db: db.a.update_many({}, [{"$set": {"flags": copy}}]))
+    db.a.update_many({}, {"$unset": {"active": 1}})
+    assert_withheld(db, choice)
+
+
+def test_a_copy_stays_while_its_author_has_an_open_transaction(db):
+    choice = chosen(db, COPIES["same ids"])
+    with db.client.start_session() as session, session.start_transaction():
+        db.a.delete_many({}, session=session)
+        assert undo(db.client, 1, **choice)["outcome"] == "nothing"
+    assert db.b.count_documents({}) == 4
+
+
+def test_the_operand_of_an_update_of_many_stays_if_its_author_has_overwritten_it(db):
+    db.b.insert_many({"_id": n, "tag": "old"} for n in range(9))
+    choice = chosen(db, lambda db: db.b.update_many({}, {"$set": {"tag": "t2"}}))
+    update(db, 2, {"$set": {"tags": ["redacted"]}})
+    assert_withheld(db, choice)
+
+
+def test_a_copy_stays_if_another_author_has_unset_its_original_first(db, other):
+    taken = other.a.find_one_and_update({"_id": 1}, {"$unset": {"tags": 1}})
+    assert_withheld(db, chosen(db, lambda db: db.b.insert_one({"tags": taken["tags"]})))
+
+
+def test_a_reloaded_collection_stays_if_another_author_has_dropped_the_original(db, other):
+    documents = list(db.a.find())
+    drop_young(other)
+    assert_withheld(db, chosen(db, lambda db: db.a.insert_many(documents)))
+
+
+@pytest.mark.parametrize("names", [{"price": 3.5}, {"_id": {"$in": [1, 9]}}, {"$and": [{"price": {"$in": [3.5]}}, {"tags": "t1"}]}])
+def test_an_update_of_many_that_names_its_documents_is_a_later_write(db, other, names):
+    db.a.create_index("price", unique=True)
+    choice = chosen(db, lambda db: db.a.update_many({}, {"$set": {"active": False}}))
+    assert other.a.update_many(names, {"$set": {"active": False}}).modified_count == 0
+    assert (undo(db.client, 1, **choice)["outcome"], db.a.distinct("_id", {"active": False})) == ("part", [1])
 
 
 def test_a_move_and_a_delete_that_are_undone_together_withhold_nothing(db):

@@ -1,14 +1,16 @@
 """Undos that are repeated, and undos of statements that still run."""
 
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 
 import pytest
 from pymongo import UpdateMany
 from pymongo.errors import OperationFailure
 
-from tests.harness import until
-from tests.history.support import application, history, last, psdb, shard, undo
+from tests.harness import Cluster, until
+from tests.history.support import PROGRAM, application, history, last, psdb, shard, undo
 
 
 def now(db):
@@ -101,3 +103,18 @@ def test_a_repetition_ends_with_its_first_run_also_in_a_narrower_scope(client, d
     for scope in (db.name, db.c.full_name):
         undo(client, 1, scope=scope, since=starts[0])
         assert db.c.distinct("_id") == ["old", "paid", "sent"]
+
+
+def test_a_period_spares_the_writes_that_a_restarted_clock_has_dated_late(processes):
+    (node,) = Cluster(processes, PROGRAM, count=1)
+    node.kill()
+    node.start()
+    with node.connect() as client:
+        orders = client.shop.orders
+        orders.insert_one({"_id": "good"})
+        time.sleep(0.2)
+        since = datetime.now(UTC)
+        orders.insert_one({"_id": "wrong"})
+        is_late = history(orders, id="good")["versions"][0]["time"].replace(tzinfo=UTC) >= since
+        reply = undo(client, 1, scope="shop", since=since)
+        assert (orders.distinct("_id"), reply["outcome"]) == (["good"], "part" if is_late else "all")

@@ -7,10 +7,8 @@ from dataclasses import dataclass, field
 
 from tests.history.model.state import (
     changed,
-    computed,
     difference,
     fields,
-    new_numbers,
     placed_values,
     total,
     values,
@@ -69,11 +67,6 @@ class Step:
         """The documents in which it has changed a field that they had."""
         return {place for place, raw in self.before.items() if any(fields(self.after.get(place)).get(path) != old for path, old in fields(raw).items())}
 
-    @property
-    def only_removes(self):
-        """Whether it is a delete, an unset or a drop, and no write of other values."""
-        return set(placed_values(self.after)) < set(placed_values(self.before))
-
 
 @dataclass
 class Undo:
@@ -111,11 +104,8 @@ class Undo:
         return {value for step in self.steps if not step.is_mistake for value in step.destroyed}
 
     def given_up(self):
-        """The values that the undo may lose. Another user has replaced them by newer ones, so what was computed from them is outdated."""
-        if self.options.get("removeAnyway"):
-            return self.destroyed()
-        replacing = [step for step in self.steps if step.user != self.mistakes[0].user and not step.only_removes]
-        return {value for step in replacing for value in step.destroyed} & {value for step in self.steps for value in computed(step.after)}
+        """The values whose last copies `removeAnyway` asks to remove."""
+        return self.destroyed() if self.options.get("removeAnyway") else set()
 
     def overwritten(self):
         """The values that the reply lists as overwritten. Where collections change their names, any name may stand for them."""
@@ -228,11 +218,7 @@ def independent_documents_are_back(undo):
     """Only for collections without constraints. A document that no transaction and no other user has written can at most be withheld."""
     entangled = {place for step in undo.steps if step.is_transaction or not step.is_mistake for place in [*changed(step.before, step.after), *step.rewritten]}
     independent = set(changed(undo.earlier, undo.before)) - entangled
-    has_cause = any(step.removes or step.user == undo.mistakes[0].user for step in undo.steps if not step.is_mistake)
-    written = {number for step in undo.mistakes for number in new_numbers(step.before, step.after)}
-    has_cause |= any(written & new_numbers(step.after, step.before) for step in undo.steps if not step.is_mistake)
-    # A document keeps its values if one of its fields is overwritten. What they have replaced cannot come back then, and may have copies.
-    has_cause |= any(undo.conflicts(place) for step in undo.steps if not step.is_mistake for place in step.overwritten_documents)
+    has_cause = any(step.removes or step.overwritten_documents for step in undo.steps if not step.is_mistake)
     has_cause |= any(each["reason"] != "withheld" for each in undo.reply["conflicts"])
     for place in independent:
         reasons = {each["reason"] for each in undo.conflicts(place)}

@@ -21,6 +21,7 @@ mod listing;
 mod versions;
 
 mod report;
+mod misdated;
 mod survey;
 mod repeats;
 mod running;

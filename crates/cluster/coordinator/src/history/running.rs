@@ -3,6 +3,7 @@
 //! Always holds: an undo asks the nodes before it fixes the time up to which it reads events. So it either reads all events of a statement,
 //! or reports that statement as running. The exception is a node that does not answer, which must not hold an undo up.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::{Author, Namespace, Result, Stamp, StatementId, Timestamp};
@@ -18,6 +19,18 @@ use super::survey::{Chooser, Survey};
 /// How long an undo waits for its statements to end. The ordinary writes of an application end within this time.
 const PATIENCE: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The work that has not ended.
+pub(super) struct Running {
+    pub(super) statements: Vec<RunningStatement>,
+    /// The applications of the open transactions that have written something. These writes have no events before their commit.
+    pub(super) writing: BTreeSet<String>,
+}
+
+fn writing_application(operation: &Document) -> Option<String> {
+    let written = operation.get_document("transaction").ok()?.get_i64("documentsWritten").ok()?;
+    (written > 0).then(|| operation.get_str("appName").unwrap_or_default().to_owned())
+}
 
 /// A command that writes outside a transaction, and has not ended.
 pub(super) struct RunningStatement {
@@ -59,14 +72,14 @@ impl RunningStatement {
 }
 
 impl History {
-    /// The statements that run on any node, after a short wait for those that a choice may have up to `as_of`.
+    /// What runs on any node, after a short wait for the statements that a choice may have up to `as_of`.
     pub(super) async fn running_statements(
         &self,
         cx: &OperationContext,
         (sight, dates): (&Sight, Dates),
         choice: &Choice,
         as_of: Timestamp,
-    ) -> Result<Vec<RunningStatement>> {
+    ) -> Result<Running> {
         let (clock, selection) = (&self.cluster.clock, dates.selection(choice, as_of));
         let has_only_loops = choice.ids.is_empty() && !choice.loops.is_empty();
         let is_awaited = |RunningStatement { stamp, target, .. }: &RunningStatement| {
@@ -78,11 +91,13 @@ impl History {
         loop {
             let answers =
                 self.cluster.clients.survey(None, ClientRequest::List { idle: false }).await?.answers;
-            let operations = answers.into_iter().flat_map(|answer| answer.documents);
-            let running =
-                Vec::from_iter(operations.filter_map(|operation| RunningStatement::read(&operation)));
-            if !running.iter().any(is_awaited) || clock.monotonic().since(started) >= PATIENCE {
-                return Ok(running);
+            let operations = || answers.iter().flat_map(|answer| &answer.documents);
+            let statements = Vec::from_iter(operations().filter_map(RunningStatement::read));
+            if !statements.iter().any(is_awaited) || clock.monotonic().since(started) >= PATIENCE {
+                return Ok(Running {
+                    statements,
+                    writing: operations().filter_map(writing_application).collect(),
+                });
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
             cx.check(clock.monotonic())?;

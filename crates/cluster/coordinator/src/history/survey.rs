@@ -39,6 +39,8 @@ pub(super) struct Chooser {
     loops: Option<Members>,
     /// The chosen transactions.
     transactions: BTreeSet<StatementId>,
+    /// A sentence about each end of the period at which statements are left out, because their dates are in doubt.
+    pub(super) misdated: Vec<String>,
 }
 
 impl Chooser {
@@ -130,7 +132,8 @@ impl History {
             }
             selection.ids.push(ANY_ID);
         }
-        Ok(Chooser { sight, selection, loops, transactions: BTreeSet::new() })
+        let misdated = self.spare_misdated(cx, (&sight, dates), choice, &mut selection, as_of).await?;
+        Ok(Chooser { sight, selection, loops, transactions: BTreeSet::new(), misdated })
     }
 
     pub(super) async fn survey(

@@ -21,6 +21,7 @@ use super::collections::{Arrangement, Journal};
 use super::documents::{Forecast, Goal, Missing, OF_TRANSACTIONS, Terms};
 use super::repeats::{self, OpenRun};
 use super::report::Report;
+use super::running::Running;
 use super::shown::{Dates, long, timestamp};
 use super::sight::Sight;
 use super::survey::{Chooser, Survey, history_lost};
@@ -58,7 +59,8 @@ impl History {
             None if is_period => self.changes.present(cx, &sight.scope).await?,
             None => Timestamp::from_u64(u64::MAX),
         };
-        let running = self.running_statements(cx, (&sight, dates), &command.choice, as_of).boxed().await?;
+        let Running { statements: running, writing } =
+            self.running_statements(cx, (&sight, dates), &command.choice, as_of).boxed().await?;
         let now = self.changes.present(cx, &sight.scope).await?;
         let as_of = as_of.min(now);
         let (mut chooser, mut journal, mut survey) =
@@ -108,7 +110,7 @@ impl History {
         report.left_out = [accept_gaps(marks.refused, marks.missing, command)?, marks.unknown].concat();
 
         let has_gaps = !report.left_out.is_empty();
-        let missing = arrangement.find_missing(&survey).boxed().await?;
+        let missing = arrangement.find_missing(&survey, &writing).boxed().await?;
         let run = CheckedUndo {
             history: self,
             cx,
@@ -131,7 +133,7 @@ impl History {
         report
             .left_out
             .splice(..0, running.into_iter().chain(earlier_end.map(|end| after_earlier_run(end, dates))));
-        report.left_out.extend(marks.notes);
+        report.left_out.extend(marks.notes.into_iter().chain(chooser.misdated.iter().cloned()));
         shorten(&mut report.left_out);
         let mut reply = doc! {
             "undo": (count > 0).then(|| id.to_string()),

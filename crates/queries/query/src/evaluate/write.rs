@@ -12,7 +12,7 @@ use base::{Code, Epoch, Error, Namespace, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
 use document::filter::{Filter, Node, Predicate};
-use document::update::{Update, has_equalities};
+use document::update::Update;
 use document::validate::{check_id, is_deeper_than};
 use document::{DocBuf, EvalContext, Value};
 use storage::{Fault, KvBatch};
@@ -163,6 +163,20 @@ fn check_addresses(state: &ShardState, request: &WriteRequest) -> base::Result<(
         true => Err(Error::new(Code::STALE_CONFIG, "The time series was converted during the search")),
         false => Ok(()),
     }
+}
+
+/// Whether a filter lists the `_id`s or the unique keys of its documents. It then matches no more documents than it has values.
+fn names_documents(filter: &Filter, state: &ShardState) -> bool {
+    fn lists(node: &Node, field: &str) -> bool {
+        match node {
+            Node::And(all) => all.iter().any(|node| lists(node, field)),
+            Node::Field { path, predicate: Predicate::Eq(_) | Predicate::In(_) } => path.to_string() == field,
+            _ => false,
+        }
+    }
+    let mut unique = state.indexes.iter().filter(|index| index.spec.options.unique);
+    lists(filter.root(), "_id")
+        || unique.any(|index| index.spec.key.iter().all(|(path, _)| lists(filter.root(), path)))
 }
 
 /// Whether the attempt still has the highest ballot of the probes for its command. Requests without a fence, such as
@@ -459,7 +473,7 @@ impl Writer<'_> {
         let may_change_owner = self.may_change_owner(update);
         let notes_rewrites = scratch.events.are_undoable(self.maintainer.state)
             && self.cx.cluster_version.has(Feature::UnchangedWrites)
-            && (walk.is_none() || has_equalities(filter, &["_id".to_owned()]));
+            && (walk.is_none() || names_documents(filter, self.maintainer.state));
         let (mut matched, mut modified, mut returned) = (0, 0, None);
         for (position, key) in candidates.keys.iter().enumerate() {
             if walk.as_ref().is_some_and(|walk| walk.skips(key)) {

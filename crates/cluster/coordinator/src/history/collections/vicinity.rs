@@ -19,13 +19,22 @@ use crate::history::survey::Survey;
 const BEFORE_MS: i64 = 10 * 60 * 1_000;
 
 impl Arrangement<'_> {
-    /// Finds nothing if the undo destroys nothing anyway, or if the client has accepted the risk.
-    pub(in crate::history) async fn find_missing(&self, survey: &Survey) -> Result<Missing> {
+    /// Finds nothing if the undo destroys nothing anyway, or if the client has accepted the risk. `writing` has the applications of the open
+    /// transactions that have written something.
+    pub(in crate::history) async fn find_missing(
+        &self,
+        survey: &Survey,
+        writing: &BTreeSet<String>,
+    ) -> Result<Missing> {
         let (history, cx, mut missing) = (self.history, self.cx, Missing::default());
         let Some(vicinity) = self.vicinity(survey).filter(|_| !self.command.removes_anyway) else {
             return Ok(missing);
         };
         self.find_expiring(&vicinity, survey, &mut missing);
+        if vicinity.authors.iter().any(|(_, application)| writing.contains(application)) {
+            missing
+                .add("the same application has an open transaction, which may remove data".to_owned(), false);
+        }
         let searched = async {
             let now = history.changes.present(cx, &Scope::Everything).await?;
             history.find_removals(cx, (self.chooser, &vicinity), now, &mut missing).boxed().await?;
@@ -124,6 +133,10 @@ impl Arrangement<'_> {
         for entry in journal.entries.iter().filter(|entry| entry.time >= vicinity.since).filter(counts) {
             let (is_own, is_later) =
                 (vicinity.has_author(entry.stamp.as_ref()), entry.time >= vicinity.first);
+            let is_near = |name: &Namespace| match vicinity.may_copy {
+                true => is_later || is_here(name),
+                false => is_later && is_here(name),
+            };
             let dropped = entry.moves.iter().filter(|moved| {
                 moved.to.is_none()
                     && moved.object.collection().is_some_and(|id| journal.name_of(id).is_none())
@@ -134,7 +147,7 @@ impl Arrangement<'_> {
                 entry.alterations.iter().filter(move |(.., what)| *what == kind).map(|(_, name, _)| name)
             };
             for name in dropped.filter_map(|moved| moved.from.as_ref()).chain(altered(Alteration::Capped)) {
-                if is_own || is_later && (vicinity.may_copy || is_here(name)) {
+                if is_own || is_near(name) {
                     let (who, name) = sight.shown_change(
                         entry.stamp.as_ref().map(|stamp| stamp.statement),
                         name,
@@ -144,9 +157,7 @@ impl Arrangement<'_> {
                     missing.add(cause, is_own && is_later);
                 }
             }
-            for name in
-                altered(Alteration::Unlogged).filter(|name| is_here(name) || is_later && vicinity.may_copy)
-            {
+            for name in altered(Alteration::Unlogged).filter(|name| is_here(name) || is_near(name)) {
                 missing.add(
                     format!("{} had no change log for a while", sight.shown_change(None, name, entry.time).1),
                     false,

@@ -287,8 +287,12 @@ impl<'w> Judgement<'w> {
                 let is_from_here = lost_at
                     .get(&scalar)
                     .is_some_and(|paths| paths.iter().any(|path| *path != part.act.path()));
-                is_new && keeps_added
-                    || !scalar.is_common && (is_kept || is_from_here || stranded.has(scalar, own.only_adds()))
+                let is_stranded = stranded.has(scalar, own.only_adds() || reads == Reads::Anything);
+                match scalar.is_common {
+                    // The blank that a removal has left is no data.
+                    true => is_new && keeps_added || is_kept && !Balance::is_removal(part.act),
+                    false => is_new && keeps_added || is_kept || is_from_here || is_stranded,
+                }
             });
             if is_last && !part.act.path().is_some_and(|path| gone.contains(path)) {
                 (part.fate, is_found) = (Fate::Held(WITHHELD), true);

@@ -90,7 +90,7 @@ impl Vicinity {
     ) -> Option<Weight> {
         let is_own = self.has_author(logged.event.stamp.as_ref());
         let is_later = logged.position.time >= self.first;
-        let deletes_beside = logged.event.change == Change::Delete && self.has_database(collection);
+        let (is_beside, is_delete) = (self.has_database(collection), logged.event.change == Change::Delete);
         // Clients, and other undos, may have relied on what a chosen undo has brought back.
         let least = match (self.has_undo, is_undo(past)) {
             (true, true) => Some(Weight::Own),
@@ -100,11 +100,12 @@ impl Vicinity {
         let of_client = match () {
             () if self.authors.is_empty() || is_undo(past) => None,
             () if is_own && is_removal => Some(Weight::Own),
-            () if !self.may_copy => (is_later && deletes_beside).then_some(Weight::IfText),
-            () if !is_later && is_own => Some(Weight::IfCopied),
-            () if !is_later => deletes_beside.then_some(Weight::IfText),
-            () if is_own || is_removal => Some(Weight::Source),
-            () => Some(Weight::IfCopied),
+            () if !self.may_copy => {
+                (is_later && (is_own || is_beside && is_delete)).then_some(Weight::IfText)
+            }
+            () if is_later => Some(Weight::Source),
+            () if is_own => Some(Weight::IfCopied),
+            () => (is_beside && is_removal).then_some(Weight::IfText),
         };
         of_client.max(least.filter(|_| is_later)).filter(|_| !self.leaving.contains(&collection.id))
     }
@@ -175,8 +176,6 @@ struct Copies {
     /// When the first one has got it, and when that statement had begun.
     time: Timestamp,
     began: Timestamp,
-    /// Whether it is small, and has replaced a number there.
-    is_count: bool,
 }
 
 #[derive(Default)]
@@ -344,17 +343,12 @@ impl Search {
         self.last = self.last.max(time);
         let began = past.logged.event.stamp.as_ref().map_or(time, |stamp| stamp.began);
         let acts = Act::all_of(&past.logged.event);
-        let fields = acts.iter().map(|act| Balance::of([act]));
-        let counting = fields.filter(|own| own.lost().any(|scalar| scalar.is_number));
-        let counts = BTreeSet::from_iter(counting.flat_map(|own| Vec::from_iter(own.gained())));
         for scalar in Balance::of(&acts).gained().filter(|scalar| !scalar.is_common) {
-            let is_count = scalar.is_small && counts.contains(&scalar);
             if self.copies.len() < REMEMBERED_MAX || self.copies.contains_key(&scalar) {
                 let Copies { places, .. } = self.copies.entry(scalar).or_insert(Copies {
                     places: Vec::with_capacity(1),
                     time,
                     began,
-                    is_count,
                 });
                 places.extend((places.len() <= COPIES_MAX && !places.contains(&place)).then_some(place));
             }
@@ -481,20 +475,21 @@ impl Search {
         }
     }
 
-    /// Whether the statements have written a lost value elsewhere. A constant such as a status agrees by chance.
+    /// Whether the statements have written a lost value elsewhere. The operand of an `updateMany`, such as a status, agrees by chance.
     fn is_copied(&self, vicinity: &Vicinity, scalar: Scalar, loss: &Loss) -> bool {
-        let Some(Copies { places, time, began, is_count }) = self.copies.get(&scalar) else {
+        let Some(Copies { places, time, began }) = self.copies.get(&scalar) else {
             // An imported file is still there, and an `updateMany` has few operands.
             return self.copies.len() >= REMEMBERED_MAX
                 && !scalar.is_common
                 && (vicinity.may_copy || vicinity.has_undo);
         };
-        let is_constant = places.len() > COPIES_MAX
+        let is_constant = !vicinity.may_copy
+            && places.len() > COPIES_MAX
             && (scalar.is_number || places.iter().any(|place| place.0 == loss.place.0));
         // `judge` sees what clients have done to the document of a copy since then.
         let is_judged =
             !loss.is_by_undo && loss.time > *time && *places == [loss.place] && loss.weight < Weight::Own;
-        let is_too_early = (loss.is_by_undo || *is_count && !loss.is_removal) && loss.time <= *began;
+        let is_too_early = loss.is_by_undo && loss.time <= *began;
         !(is_constant || is_judged || is_too_early || scalar.is_number && loss.weight == Weight::IfText)
     }
 }

@@ -33,9 +33,9 @@ impl Stranded {
         self.known.len()
     }
 
-    /// Whether a write of this value may be a copy. One that `only_adds` has overwritten no real value.
-    pub(super) fn has(&self, scalar: Scalar, only_adds: bool) -> bool {
-        self.known.get(&scalar).is_some_and(|is_copied| *is_copied || only_adds || !scalar.is_number)
+    /// Whether a write of this value may be a copy. Numbers agree by chance, so they count only for a write that `may_copy`.
+    pub(super) fn has(&self, scalar: Scalar, may_copy: bool) -> bool {
+        self.known.get(&scalar).is_some_and(|is_copied| *is_copied || may_copy || !scalar.is_number)
     }
 
     /// Adds what a change has lost.

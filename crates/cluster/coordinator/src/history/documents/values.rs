@@ -23,8 +23,6 @@ pub(super) struct Scalar {
     /// Whether it is so common that two statements have it by chance, as `true` and 0.
     pub(super) is_common: bool,
     pub(super) is_number: bool,
-    /// Whether it is a whole number below 100, through which counters pass.
-    pub(super) is_small: bool,
     /// Whether it stands for no value, as `null`, 0 and an empty string.
     pub(super) is_blank: bool,
 }
@@ -42,8 +40,7 @@ impl Scalar {
         let is_blank = number == Some(0.0)
             || matches!(value, Value::Null | Value::String("") | Value::Document(_) | Value::Array(_));
         let is_common = is_blank || number.map(f64::abs) == Some(1.0) || matches!(value, Value::Boolean(_));
-        let is_small = number.is_some_and(|number| number.abs() < 100.0 && number.fract() == 0.0);
-        Scalar { hash, is_common, is_number: number.is_some(), is_small, is_blank }
+        Scalar { hash, is_common, is_number: number.is_some(), is_blank }
     }
 }
 

@@ -1,0 +1,65 @@
+//! Finds the statements at the ends of a period whose dates are in doubt.
+//!
+//! The history is dated by the hybrid clock, which is seconds ahead of the wall clock after a node has restarted. A client's date may come
+//! from either. Always holds: a statement that only one of the two clocks puts into the period is not chosen, and the reply says so.
+
+use base::{Result, Timestamp};
+use cluster::OperationContext;
+use cluster::command::history::{Choice, Moment};
+use query::change_log::{HistoryRead, Selection};
+
+use super::History;
+use super::shown::{Dates, events_from};
+use super::sight::Sight;
+use crate::changes::PastEvent;
+
+/// Wall clocks that follow a time server differ by less than this.
+const TOLERANCE_MS: i64 = 100;
+/// How far beyond a date the search goes. This is twice the lead of a restarted node.
+const LEAD_MS_MAX: i64 = 10_000;
+
+impl History {
+    /// Lets a period begin after the doubtful statements. Returns a sentence about those at each of its ends.
+    pub(super) async fn spare_misdated(
+        &self,
+        cx: &OperationContext,
+        (sight, dates): (&Sight, Dates),
+        choice: &Choice,
+        selection: &mut Selection,
+        as_of: Timestamp,
+    ) -> Result<Vec<String>> {
+        let after = |time: Timestamp| Timestamp::from_u64(time.to_u64().saturating_add(1));
+        let mut sentences = Vec::new();
+        for (end, moment, since) in
+            [("since", choice.since, selection.since), ("until", choice.until, after(selection.until))]
+        {
+            let Some(Moment::Date(date_ms)) = moment.filter(|_| choice.ids.is_empty() && since <= as_of)
+            else {
+                continue;
+            };
+            let until = Timestamp::from_millis(since.millis().saturating_add(LEAD_MS_MAX)).min(as_of);
+            let (read, seen) =
+                (HistoryRead::Outlines(Selection { since, until, ..selection.clone() }), sight.clone());
+            let mut reader =
+                self.changes.read_past((events_from(since), until), read, move |own| seen.follows(own));
+            let is_early = |past: &&PastEvent| {
+                past.logged.wall_ms.saturating_add(TOLERANCE_MS) < date_ms && !sight.is_former_event(past)
+            };
+            let mut last = None;
+            while let Some(events) = reader.next(cx).await? {
+                last =
+                    last.max(events.iter().filter(is_early).map(|past| past.logged.statement_time()).max());
+            }
+            let Some(last) = last else { continue };
+            if end == "since" {
+                selection.since = after(last);
+            }
+            let date = dates.date(last).try_to_rfc3339_string().unwrap_or_default();
+            sentences.push(format!(
+                "statements that the history dates between '{end}' and {date}, but that have run before '{end}'. The cluster's \
+                 clock was ahead, as it is for seconds after a restart. If they are wrong too, choose them by their ids"
+            ));
+        }
+        Ok(sentences)
+    }
+}
