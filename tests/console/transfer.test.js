@@ -78,7 +78,8 @@ test("no text in a CSV file is a formula, and numbers keep their sign and digits
   const parts = String.raw`[{a: "x;=1+1;", b: ["y;@z"]}, {a: 'x\r\n "+1\t', b: "a;b, -c"}]`;
   assert.equal(written("CSV", parts), `a,b\n"x;'=1+1;","[""y;'@z""]"\n"x\r\n' ""+1\t","a;b, -c"\n`);
   assert.equal(written("CSV", "[{a: null}]"), 'a\n""\n');
-  assert.throws(() => written("CSV", '[{"a.b": 1, a: {b: 2}}]'), /two fields for the column a.b/);
+  for (const name of ["a.b", "t[0]", ""])
+    assert.throws(() => written("CSV", `[{"${name}": 1}]`), /cannot keep the name/);
 });
 
 test("JSON files are valid, also without documents", () => {

@@ -46,12 +46,14 @@ function csvWriter() {
   function fill(row, document, prefix) {
     for (const [name, value] of document) {
       const path = prefix + name;
+      // An import would read such a column as a nested field, or as an element.
+      if (/^$|\.|\[\d+\]$/.test(name))
+        throw new Error(`CSV cannot keep the name of the field "${path}". Export it as JSON.`);
       if (isDocument(value) && value.size) {
         fill(row, value, `${path}.`);
         continue;
       }
       const column = columns.get(path) ?? columns.size;
-      if (row.has(column)) throw new Error(`A document has two fields for the column ${path}. Export it as JSON.`);
       columns.set(path, column);
       row.set(column, cellOf(value));
     }
