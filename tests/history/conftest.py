@@ -16,9 +16,9 @@ def processes(tmp_path):
         yield processes
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Three nodes that keep every dropped collection. A test leaves all of them running."""
+    """Three nodes that keep every dropped collection. A test leaves all of them running. Each collection slows all later undos."""
     with Processes(tmp_path_factory.mktemp("cluster")) as processes:
         cluster = Cluster(processes, PROGRAM, count=3)
         cluster.await_replicas()

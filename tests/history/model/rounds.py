@@ -227,10 +227,11 @@ class Round:
         return reply
 
     def cancel(self, earlier, **options):
-        """Takes the newest statement back. That may need `removeAnyway` after a step without history, or after the delete of a value that it can copy."""
+        """Takes the newest statement back. That may need `removeAnyway` after a drop, a step without history, or the delete of a value that it can copy."""
         if self.undo("its undo", **options)["withheld"]:
             displaced = {value for step in self.steps for value, _, _ in set(placed_values(step.before)) - set(placed_values(step.after))}
-            demand(self.has_gap() or displaced & values(earlier).keys(), "cancelled statement", "it withholds, although nothing is missing")
+            has_drop = any(step.moves_collection for step in self.steps)
+            demand(self.has_gap() or has_drop or displaced & values(earlier).keys(), "cancelled statement", "it withholds, although nothing is missing")
             as_of = self.undo("its preview", dryRun=True, removeAnyway=True, **options)["asOf"]
             self.undo("its undo", asOf=as_of, removeAnyway=True, **options)
         demand_state(self.observe(), earlier, "cancelled statement")

@@ -92,6 +92,8 @@ pub(super) struct Survey {
     pub(super) is_loop: bool,
     /// Whether one of them is a bulk write with updates. Its shape shows only the first.
     pub(super) has_bulk: bool,
+    /// Whether one of them has `$inc` or `$mul`, whose results equal the numbers of other documents only by chance.
+    pub(super) has_arithmetic: bool,
     /// How many have each shape, by its hash.
     pub(super) shapes: BTreeMap<u64, usize>,
     /// The collections whose writes cannot be undone one by one.
@@ -216,6 +218,7 @@ impl Survey {
             *count += 1;
             self.is_loop |= *count >= LOOP_UPDATES_MIN && shape.starts_with("updateMany");
             self.has_bulk |= shape == "bulkWrite" || shape.starts_with("update") && !shape.ends_with(')');
+            self.has_arithmetic |= shape.contains("$inc") || shape.contains("$mul");
             self.definers.remove(&stamp.statement);
             self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
             self.add_match(stamp.statement, selection);

@@ -287,7 +287,8 @@ impl<'w> Judgement<'w> {
                 let is_from_here = lost_at
                     .get(&scalar)
                     .is_some_and(|paths| paths.iter().any(|path| *path != part.act.path()));
-                let is_stranded = stranded.has(scalar, own.only_adds() || reads == Reads::Anything);
+                let sets_number = reads == Reads::Anything && !self.rulings.has_arithmetic;
+                let is_stranded = stranded.has(scalar, own.only_adds() || sets_number);
                 match scalar.is_common {
                     // The blank that a removal has left is no data.
                     true => is_new && keeps_added || is_kept && !Balance::is_removal(part.act),
