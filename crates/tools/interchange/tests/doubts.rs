@@ -204,12 +204,19 @@ fn a_table_of_text_above_a_wider_one_is_no_title() {
 #[test]
 fn the_header_of_a_joined_file_with_other_columns_is_no_row() {
     let first = format!("name,city,job\n{}", "Ada,Bonn,cook\n".repeat(300));
-    for second in
-        ["city,name,job\nUlm,Bob,vet\n", "name,city\nBob,Ulm\n", "\u{feff}id,name,city,job\n1,Bob,Ulm,vet\n"]
-    {
+    for second in [
+        "city,name,job\nUlm,Bob,vet\n",
+        "name,city\nBob,Ulm\n",
+        "name,city,phone,zip\nBob,Ulm,1,2\n",
+        "\u{feff}id,name,city,job\n1,Bob,Ulm,vet\n",
+    ] {
         let both = readings(&format!("{first}{second}"), "another table");
         assert_eq!(both[0].documents.len() + both[0].rejected.len(), 302);
         assert_eq!(both[1].documents[0].get_str("name").ok(), Some("Bob"));
+    }
+    let skipping = ReadOptions { skip_rows: vec![RowKind::Header], ..ReadOptions::default() };
+    for options in [ReadOptions::default(), skipping] {
+        readings_with("a.csv", format!("{first}City,Name,Job\nUlm,Bob,vet\n"), options, "another table");
     }
 }
 
@@ -224,7 +231,7 @@ fn positions_times_and_days_prove_no_decimal_point_at_any_delimiter() {
             assert_eq!(both[1].documents[1].get_i32("stock").ok(), Some(12_000), "{text}");
         }
     }
-    for (first, second) in [("-1.5", "2.5"), ("3.75", "4.2")] {
+    for (first, second) in [("-1.5", "2.5"), ("3.75", "4.2"), ("5.1", "3.5"), ("205.7", "206.4")] {
         csv(&format!("x,y\n{first},1.250\n{second},2.125\n")).is_clean();
     }
 }

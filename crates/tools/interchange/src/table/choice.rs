@@ -389,6 +389,7 @@ fn witness<'p>(
     let may_be_text = (profile.given.is_none() && profile.texts.any())
         || numbers.codes.any()
         || (numbers.doubtful.any() && !numbers.has_fractions)
+        || (delimiter == Some(b';') && numbers.may_be_positions())
         || (numbers.may_have_parts() && !is_amount)
         || are_lists_plausible(numbers, expects_points);
     (!may_be_text).then_some((mark, numbers))

@@ -20,7 +20,7 @@ pub(super) struct RowFilter {
     /// Empty if there is no header.
     header: Vec<String>,
     /// Those of its cells that data has seldom by chance, unlike a year or a letter.
-    names: HashSet<String>,
+    names: Vec<String>,
     columns: usize,
     skipped: Vec<RowKind>,
 }
@@ -46,11 +46,14 @@ impl RowFilter {
 
     /// Whether `row` has several names of the header, as that of a joined file with other columns does.
     fn shares_names(&self, row: &Row) -> bool {
-        let name = |at: usize| self.names.get(row.cell(at).text.trim_start_matches('\u{feff}'));
+        let name = |at: usize| {
+            let text = row.cell(at).text.trim_start_matches('\u{feff}');
+            self.names.iter().position(|name| name.eq_ignore_ascii_case(text))
+        };
         // This runs for each row, so two cells dismiss most rows.
         name(0).or_else(|| name(1)).is_some() && {
             let shared = (0..row.len()).filter_map(name).collect::<HashSet<_>>().len();
-            shared > 1 && shared * 2 > row.filled().min(self.names.len())
+            shared > 1 && shared * 2 >= row.filled().min(self.names.len())
         }
     }
 
@@ -125,7 +128,7 @@ impl ExtraRows {
         options: &ReadOptions,
         warnings: &mut Warnings,
     ) -> Result<(), Doubt> {
-        self.check_other_headers(options, warnings)?;
+        self.check_other_headers(options)?;
         let (notes, are_notes_rare) = match self.footnotes.any() && !self.has_gaps {
             true => (&self.footnotes, true),
             false => (&self.sentences, !self.has_sentences),
@@ -160,7 +163,7 @@ impl ExtraRows {
         Ok(())
     }
 
-    fn check_other_headers(&self, options: &ReadOptions, warnings: &mut Warnings) -> Result<(), Doubt> {
+    fn check_other_headers(&self, options: &ReadOptions) -> Result<(), Doubt> {
         let (rows, line) = (&self.other_headers, self.other_headers.first_line);
         if !rows.any() || options.keep_rows.contains(&RowKind::Header) {
             return Ok(());
@@ -168,13 +171,11 @@ impl ExtraRows {
         let text = format!(
             "a row may be data, or the header of another table, which needs a file of its own: {rows}"
         );
-        // The options cannot both skip and keep headers.
-        if options.skip_rows.contains(&RowKind::Header) {
-            warnings.advise(Problem::new(text));
-            return Ok(());
-        }
-        let doubt = Doubt::new(text, options)
-            .or(format!("line {line} is data"), |it| it.keep_rows.push(RowKind::Header));
+        let doubt = Doubt::new(text, options).or(format!("line {line} is data"), |it| {
+            // The options cannot both skip and keep headers.
+            it.skip_rows.retain(|kind| *kind != RowKind::Header);
+            it.keep_rows.push(RowKind::Header);
+        });
         Err(match options.skip_lines {
             Some(_) => doubt,
             None => doubt

@@ -48,6 +48,9 @@ pub(super) struct Numbers {
     /// A bit for each small integer that is followed by `.1`, and by `.10`.
     firsts: u128,
     tenths: u128,
+    /// The number of cells that begin or continue a count as in an outline, and the parts of the last cell.
+    counting: u64,
+    last_parts: Option<(u64, u64)>,
     /// The number of cells such as `12.0`, as data frames write integers.
     pub(super) wholes: u64,
     /// The number of cells such as `10.30`.
@@ -77,9 +80,11 @@ impl Numbers {
 
     /// Whether all points may separate parts, as in positions, times and days. These have points in every country.
     pub(super) fn may_have_parts(&self) -> bool {
-        let is_first_position = self.firsts != 0 && self.marked.count == 1;
-        let are_days = self.days > 1 && self.days == self.marked.count;
-        self.may_be_positions() || is_first_position || self.may_be_times() || are_days || self.are_triples()
+        // Tenths alone that do not count up are a measurement.
+        let is_outline = self.firsts != 0 && self.counting == self.marked.count;
+        let are_days =
+            self.days > 1 && self.days == self.marked.count && self.scales.is_some_and(|(_, most)| most == 2);
+        is_outline || self.may_be_times() || are_days || self.are_triples()
     }
 
     /// Whether all numbers have three groups of three digits. Amounts would differ in their lengths, or be round.
@@ -122,6 +127,12 @@ impl Numbers {
                     "10" => self.tenths |= bit(),
                     _ => {}
                 }
+                let parts = before.parse().ok().zip(after.parse::<u64>().ok());
+                let previous = parts.and_then(|(major, minor)| Some((major, minor.checked_sub(1)?)));
+                self.counting += u64::from(
+                    matches!(after, "0" | "1") || previous.is_some() && previous == self.last_parts,
+                );
+                self.last_parts = parts;
                 self.wholes += u64::from(after == "0");
                 self.times += u64::from(is_time(before, after));
                 self.half_hours += u64::from(matches!(after, "00" | "30"));
