@@ -80,6 +80,8 @@ test("no text in a CSV file is a formula, and numbers keep their sign and digits
   assert.equal(written("CSV", "[{a: null}]"), 'a\n""\n');
   for (const name of ["a.b", "t[0]", ""])
     assert.throws(() => written("CSV", `[{"${name}": 1}]`), /cannot keep the name/);
+  assert.equal(written("CSV", '[{"No.": 1, "PM2.5": 2, "Area[1]": 3}]'), "No.,PM2.5,Area[1]\n1,2,3\n");
+  assert.throws(() => written("CSV", '[{"1.2": 1, "1": {"2": 2}}]'), /two fields for the column 1.2/);
 });
 
 test("JSON files are valid, also without documents", () => {

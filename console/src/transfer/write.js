@@ -36,6 +36,14 @@ function cellOf(value) {
   return textCell(date || printJsonLine(value));
 }
 
+/** @type {(name: string) => boolean} Whether an import would nest it. Prose such as `No.`, `PM2.5` or `Area[1]` stays a name. */
+function isTakenForPath(name) {
+  const parts = name.split(".");
+  const isDotted =
+    parts.length > 1 && parts.every((part) => /^[\p{L}\p{N} _$@-]+$/u.test(part) && part.trim() === part);
+  return !name || name.endsWith("[0]") || (isDotted && !/\d\.\d/.test(name));
+}
+
 /** @returns {Writer} */
 function csvWriter() {
   /** @type {Map<string, number>} The position of each dotted path. */
@@ -46,14 +54,13 @@ function csvWriter() {
   function fill(row, document, prefix) {
     for (const [name, value] of document) {
       const path = prefix + name;
-      // An import would read such a column as a nested field, or as an element.
-      if (/^$|\.|\[\d+\]$/.test(name))
-        throw new Error(`CSV cannot keep the name of the field "${path}". Export it as JSON.`);
+      if (isTakenForPath(name)) throw new Error(`CSV cannot keep the name of the field "${path}". Export it as JSON.`);
       if (isDocument(value) && value.size) {
         fill(row, value, `${path}.`);
         continue;
       }
       const column = columns.get(path) ?? columns.size;
+      if (row.has(column)) throw new Error(`A document has two fields for the column ${path}. Export it as JSON.`);
       columns.set(path, column);
       row.set(column, cellOf(value));
     }
