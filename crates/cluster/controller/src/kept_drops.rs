@@ -21,6 +21,8 @@ use crate::witness_log::is_filled_here_by;
 /// From so many documents or bytes on, a young collection is kept. Test suites drop thousands of smaller ones.
 const LARGE_DOCUMENTS: u64 = 1_000;
 const LARGE_BYTES: u64 = 16 << 20;
+/// A name with more kept versions is that of a job's output. A full disk gives these up first, so that they push out no wrong drop.
+const VERSIONS_USUAL: usize = 3;
 /// How long a drop waits for the size of a replica on its node.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 const PREPARED_POLL: Duration = Duration::from_millis(2);
@@ -55,7 +57,10 @@ async fn sizes_of(cluster: &Cluster, catalog: &Catalog, shards: &[ShardId]) -> B
         catch_up(cluster, &replica, CATCH_UP_MAX).await.then_some(())?;
         // A bulk write to several shards is acknowledged while some have only prepared it.
         let began = cluster.clock.monotonic();
-        while !replica.state().prepared.is_empty() && cluster.clock.monotonic().since(began) < CATCH_UP_MAX {
+        while !replica.state().prepared.is_empty() {
+            if cluster.clock.monotonic().since(began) >= CATCH_UP_MAX {
+                return Some((shard, (LARGE_DOCUMENTS, 0)));
+            }
             tokio::time::sleep(PREPARED_POLL).await;
         }
         Some((shard, replica_size(cluster, &replica).await?))
@@ -90,13 +95,17 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
     let fills_log = |record: &CollectionRecord| filling == Some(record.id);
     let kept = catalog.collections().filter_map(|record| Some((record.kept_drop.as_ref()?.time, record)));
     let mut kept = Vec::from_iter(kept.filter(|(_, record)| is_here(record) || fills_log(record)));
-    kept.sort_by_key(|(dropped, _)| *dropped);
+    let mut versions = BTreeMap::<_, usize>::new();
+    kept.iter().for_each(|(_, record)| *versions.entry(&record.namespace).or_default() += 1);
+    kept.sort_by_key(|(dropped, record)| {
+        (versions.get(&record.namespace) <= Some(&VERSIONS_USUAL), *dropped)
+    });
     for (position, (dropped, record)) in kept.into_iter().enumerate() {
         let reason = match () {
             () if dropped <= until => "its events are too old",
             () if !catalog.logging().keeps_history() => "the history is switched off",
             () if !record.can_be_restored() => "most replicas of one of its shards are lost",
-            // The oldest one may free enough.
+            // The first one may free enough.
             () if position == 0 && !cluster.host.disk().allows(Purpose::Background) => {
                 "the disk is nearly full"
             }
