@@ -330,15 +330,15 @@ def test_force_takes_only_what_its_preview_has_shown(client, db, how):
 
 
 @pytest.mark.parametrize("how", REPLACEMENTS)
-def test_an_open_transaction_cannot_commit_into_a_replaced_collection(client, db, how):
+def test_an_open_transaction_cannot_commit_into_a_replaced_collection(cluster, client, db, how):
     prepare(db)
     choice, replies = period(db, *REPLACEMENTS[how]), []
 
     def pay(session):
-        db.a.insert_many([{"_id": f"paid{n}", "mail": n} for n in range(8)], session=session)
+        session.client[db.name].a.insert_many([{"_id": f"paid{n}", "mail": n} for n in range(8)], session=session)
         replies.append(replies or undo(client, 1, **choice))
 
-    with client.start_session() as session:
+    with cluster[0].connect(appname="payments") as other, other.start_session() as session:
         session.with_transaction(pay)
     assert (replies[0]["outcome"], db.a.count_documents({})) == ("all", 13)
 

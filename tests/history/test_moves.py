@@ -253,15 +253,22 @@ def test_a_pipeline_that_unsets_an_absent_field_is_a_later_write(db, other, stag
     assert (undo(db.client, 1, **choice)["outcome"], db.a.distinct("price")) == ("part", [2.5, 4.5, 5.5])
 
 
+def test_a_pipeline_that_sets_a_nested_field_again_is_a_later_write(db, other):
+    db.a.update_many({}, {"$set": {"pay.state": "open"}})
+    choice = chosen(db, lambda db: db.a.update_many({}, {"$set": {"pay.state": "paid"}}))
+    update(other, 1, [{"$set": {"pay.state": "paid", "pay.at": 77}}])
+    assert (undo(db.client, 1, **choice)["outcome"], db.a.distinct("_id", {"pay.state": "paid"})) == ("part", [1])
+
+
 @contextlib.contextmanager
 def unlogged_elsewhere(db):
-    """A collection of another database. Its log is turned on again, because it would concern the undos of all later tests."""
+    """A collection of another database. It is dropped, because it would concern the undos of all later tests."""
     elsewhere = db.client[f"{db.name}elsewhere"]
     elsewhere.create_collection("a", psdbChangeLog=False)
     try:
         yield elsewhere.a
     finally:
-        elsewhere.command("collMod", "a", psdbChangeLog=True)
+        elsewhere.a.drop()
 
 
 @pytest.mark.parametrize("is_copy_logged", [False, True])
@@ -713,9 +720,9 @@ def test_the_second_half_of_an_exchange_of_small_numbers_stays(db):
 
 
 def test_an_exchange_of_numbers_is_not_undone_by_half(db, other):
-    choice = chosen(db, lambda db: db.a.bulk_write([UpdateOne({"_id": key}, {"$set": {"price": price}}) for key, price in ((0, 3.5), (1, 2.5))]))
+    choice = chosen(db, lambda db: db.a.bulk_write([UpdateOne({"_id": key}, {"$set": {"price": price}, "$inc": {"version": 1}}) for key, price in ((0, 3.5), (1, 2.5))]))
     update(other, 1, {"$set": {"price": 9}})
-    assert (undo(db.client, 1, **choice)["outcome"], db.a.find_one(0)["price"]) == ("nothing", 3.5)
+    assert undo(db.client, 1, **choice)["withheld"] and db.a.find_one(0)["price"] == 3.5
 
 
 @pytest.mark.parametrize(("earlier", "copy"), [(False, "$active"), (None, {"admin": "$active"}), ([], [1, 0, 1])])
@@ -741,8 +748,9 @@ def test_the_operand_of_an_update_of_many_stays_if_its_author_has_overwritten_it
     assert_withheld(db, choice)
 
 
-def test_a_copy_stays_if_another_author_has_unset_its_original_first(db, other):
-    taken = other.a.find_one_and_update({"_id": 1}, {"$unset": {"tags": 1}})
+@pytest.mark.parametrize("loss", [{"$unset": {"tags": 1}}, {"$set": {"tags": ["masked"]}}])
+def test_a_copy_stays_if_another_author_has_destroyed_its_original_first(db, other, loss):
+    taken = other.a.find_one_and_update({"_id": 1}, loss)
     assert_withheld(db, chosen(db, lambda db: db.b.insert_one({"tags": taken["tags"]})))
 
 
@@ -752,7 +760,7 @@ def test_a_reloaded_collection_stays_if_another_author_has_dropped_the_original(
     assert_withheld(db, chosen(db, lambda db: db.a.insert_many(documents)))
 
 
-@pytest.mark.parametrize("names", [{"price": 3.5}, {"_id": {"$in": [1, 9]}}, {"$and": [{"price": {"$in": [3.5]}}, {"tags": "t1"}]}])
+@pytest.mark.parametrize("names", [{"price": 3.5}, {"_id": {"$in": [1, 9]}}, {"$or": [{"_id": 1}, {"_id": 9}]}, {"$and": [{"price": {"$in": [3.5]}}, {"tags": "t1"}]}])
 def test_an_update_of_many_that_names_its_documents_is_a_later_write(db, other, names):
     db.a.create_index("price", unique=True)
     choice = chosen(db, lambda db: db.a.update_many({}, {"$set": {"active": False}}))

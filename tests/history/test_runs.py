@@ -112,9 +112,11 @@ def test_a_period_spares_the_writes_that_a_restarted_clock_has_dated_late(proces
     with node.connect() as client:
         orders = client.shop.orders
         orders.insert_one({"_id": "good"})
+        client.shop.create_collection("old").rename("new")
         time.sleep(0.2)
         since = datetime.now(UTC)
         orders.insert_one({"_id": "wrong"})
         is_late = history(orders, id="good")["versions"][0]["time"].replace(tzinfo=UTC) >= since
         reply = undo(client, 1, scope="shop", since=since)
         assert (orders.distinct("_id"), reply["outcome"]) == (["good"], "part" if is_late else "all")
+        assert "new" in client.shop.list_collection_names()

@@ -3,7 +3,8 @@
 //! The history is dated by the hybrid clock, which is seconds ahead of the wall clock after a node has restarted. A client's date may come
 //! from either. Always holds: a statement that only one of the two clocks puts into the period is not chosen, and the reply says so.
 
-use base::{Result, Timestamp};
+use base::{EventPosition, Namespace, Result, Timestamp};
+use catalog::log::{DefinitionChange, LogRecord};
 use cluster::OperationContext;
 use cluster::command::history::{Choice, Moment};
 use query::change_log::{HistoryRead, Selection};
@@ -38,18 +39,25 @@ impl History {
                 continue;
             };
             let until = Timestamp::from_millis(since.millis().saturating_add(LEAD_MS_MAX)).min(as_of);
-            let (read, seen) =
-                (HistoryRead::Outlines(Selection { since, until, ..selection.clone() }), sight.clone());
+            let (window, seen) = (Selection { since, until, ..selection.clone() }, sight.clone());
+            let read = HistoryRead::Outlines(window.clone());
             let mut reader =
                 self.changes.read_past((events_from(since), until), read, move |own| seen.follows(own));
-            let is_early = |past: &&PastEvent| {
-                past.logged.wall_ms.saturating_add(TOLERANCE_MS) < date_ms && !sight.is_former_event(past)
-            };
+            let is_before = |wall_ms: i64| wall_ms.saturating_add(TOLERANCE_MS) < date_ms;
+            let is_early = |past: &&PastEvent| is_before(past.logged.wall_ms) && !sight.is_former_event(past);
             let mut last = None;
             while let Some(events) = reader.next(cx).await? {
                 last =
                     last.max(events.iter().filter(is_early).map(|past| past.logged.statement_time()).max());
             }
+            let mut add_definition = |_, record: LogRecord| {
+                let is_seen = is_before(record.wall_ms) && names(&record).any(|name| sight.sees(name));
+                let stamp = record.stamp.filter(|stamp| is_seen && window.has(stamp, stamp.began));
+                last = last.max(stamp.map(|stamp| stamp.began));
+            };
+            self.changes
+                .read_definitions(EventPosition::first_at(events_from(since)), &mut add_definition)
+                .await?;
             let Some(last) = last else { continue };
             if end == "since" {
                 selection.since = after(last);
@@ -62,4 +70,19 @@ impl History {
         }
         Ok(sentences)
     }
+}
+
+/// The collections and views that a command has changed.
+fn names(record: &LogRecord) -> impl Iterator<Item = &Namespace> {
+    record
+        .changes
+        .iter()
+        .flat_map(|change| match change {
+            DefinitionChange::Collection { before, after, .. } => {
+                [before, after].map(|side| side.as_ref().map(|definition| &definition.namespace))
+            }
+            DefinitionChange::View { namespace, .. } => [Some(namespace), None],
+            _ => [None, None],
+        })
+        .flatten()
 }

@@ -24,12 +24,13 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Running {
     pub(super) statements: Vec<RunningStatement>,
     /// The applications of the open transactions that have written something. These writes have no events before their commit.
-    pub(super) writing: BTreeSet<String>,
+    /// `None` stands for one whose first connection has closed.
+    pub(super) writing: BTreeSet<Option<String>>,
 }
 
-fn writing_application(operation: &Document) -> Option<String> {
+fn writing_application(operation: &Document) -> Option<Option<String>> {
     let written = operation.get_document("transaction").ok()?.get_i64("documentsWritten").ok()?;
-    (written > 0).then(|| operation.get_str("appName").unwrap_or_default().to_owned())
+    (written > 0).then(|| operation.get_str("appName").ok().map(str::to_owned))
 }
 
 /// A command that writes outside a transaction, and has not ended.

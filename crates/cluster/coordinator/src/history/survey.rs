@@ -92,8 +92,8 @@ pub(super) struct Survey {
     pub(super) is_loop: bool,
     /// Whether one of them is a bulk write with updates. Its shape shows only the first.
     pub(super) has_bulk: bool,
-    /// Whether one of them has `$inc` or `$mul`, whose results equal the numbers of other documents only by chance.
-    pub(super) has_arithmetic: bool,
+    /// The fields that they change by `$inc` or `$mul`. The results equal the numbers of other documents only by chance.
+    pub(super) counters: BTreeSet<String>,
     /// How many have each shape, by its hash.
     pub(super) shapes: BTreeMap<u64, usize>,
     /// The collections whose writes cannot be undone one by one.
@@ -218,7 +218,9 @@ impl Survey {
             *count += 1;
             self.is_loop |= *count >= LOOP_UPDATES_MIN && shape.starts_with("updateMany");
             self.has_bulk |= shape == "bulkWrite" || shape.starts_with("update") && !shape.ends_with(')');
-            self.has_arithmetic |= shape.contains("$inc") || shape.contains("$mul");
+            if *count == 1 {
+                self.counters.extend(counters_in(shape).map(str::to_owned));
+            }
             self.definers.remove(&stamp.statement);
             self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
             self.add_match(stamp.statement, selection);
@@ -424,6 +426,16 @@ impl Survey {
             && !is_in_period
             && self.wide.is_none_or(|(first, last)| !known.shared.overlaps(first, last))
     }
+}
+
+/// The fields of `$inc` and `$mul` in a shape such as `updateOne({ _id: ? }, { $inc: { views: ? } })`.
+fn counters_in(shape: &str) -> impl Iterator<Item = &str> {
+    let operands = ["$inc: { ", "$mul: { "]
+        .into_iter()
+        .filter_map(|start| shape.split_once(start)?.1.split(" }").next());
+    operands
+        .flat_map(|fields| fields.split(", "))
+        .filter_map(|field| Some(field.strip_suffix(": ?")?.trim_matches('"')))
 }
 
 /// A sentence about each loss from a time on.

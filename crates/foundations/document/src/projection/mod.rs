@@ -106,9 +106,22 @@ impl Projection {
         }
     }
 
-    /// The top-level fields that it changes, whether a document has them or not. `None` if it drops all that it does not name.
-    pub(crate) fn changed(&self) -> Option<impl Iterator<Item = &str>> {
-        (self.mode == Mode::Exclusion).then(|| self.root.entries.iter().map(|(name, _)| name.as_str()))
+    /// The paths that it changes, whether a document has them or not. `None` if it drops all that it does not name.
+    pub(crate) fn changed(&self) -> Option<Vec<Vec<&str>>> {
+        if self.mode == Mode::Inclusion {
+            return None;
+        }
+        let (mut found, mut unread) = (Vec::new(), vec![(Vec::new(), &self.root)]);
+        while let Some((parent, fields)) = unread.pop() {
+            for (name, action) in &fields.entries {
+                let path = [&parent[..], &[name.as_str()]].concat();
+                match action {
+                    FieldAction::Fields(inner) => unread.push((path, inner)),
+                    _ => found.push(path),
+                }
+            }
+        }
+        Some(found)
     }
 
     /// Whether the values at a path stay as they are. The documents and arrays above them may change.

@@ -26,9 +26,9 @@ impl Update {
                 None => paths.push(String::new()),
                 Some(mut written) => {
                     if written.len() <= COMPARED_MAX {
-                        written.retain(|name| is_unchanged(versions, name));
+                        written.retain(|path| !matches!(path[..], [name] if !is_unchanged(versions, name)));
                     }
-                    paths.extend(written.into_iter().map(|name| [name, "\0"].concat()));
+                    paths.extend(written.into_iter().map(|path| path.join("\0") + "\0"));
                 }
             },
         }

@@ -48,8 +48,8 @@ pub(super) fn keep(pipeline: &Pipeline, name: &str) -> bool {
     })
 }
 
-/// The top-level fields that the stages name. `None` if a stage builds a new document, as a replacement does.
-pub(super) fn changed(pipeline: &Pipeline) -> Option<BTreeSet<&str>> {
+/// The paths that the stages name. `None` if a stage builds a new document, as a replacement does.
+pub(super) fn changed(pipeline: &Pipeline) -> Option<BTreeSet<Vec<&str>>> {
     let mut names = BTreeSet::new();
     for stage in &pipeline.stages {
         let (Stage::Project(projection) | Stage::AddFields(projection)) = stage else { return None };

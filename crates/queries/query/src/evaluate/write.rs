@@ -170,11 +170,23 @@ fn names_documents(filter: &Filter, state: &ShardState) -> bool {
     fn lists(node: &Node, field: &str) -> bool {
         match node {
             Node::And(all) => all.iter().any(|node| lists(node, field)),
-            Node::Field { path, predicate: Predicate::Eq(_) | Predicate::In(_) } => path.to_string() == field,
+            Node::Or(all) => all.iter().all(|node| lists(node, field)),
+            Node::Field { path, predicate } => {
+                let is_value = |value: &Bson| !matches!(value, Bson::Null);
+                let is_list = match predicate {
+                    Predicate::Eq(value) => is_value(value) || field == "_id",
+                    Predicate::In(list) => list.regexes().is_empty() && list.values().iter().all(is_value),
+                    _ => false,
+                };
+                is_list && path.to_string() == field
+            }
             _ => false,
         }
     }
-    let mut unique = state.indexes.iter().filter(|index| index.spec.options.unique);
+    let mut unique = state
+        .indexes
+        .iter()
+        .filter(|index| index.spec.options.unique && index.spec.options.partial_filter.is_none());
     lists(filter.root(), "_id")
         || unique.any(|index| index.spec.key.iter().all(|(path, _)| lists(filter.root(), path)))
 }

@@ -327,7 +327,9 @@ impl<'a> Arrangement<'a> {
             .filter(|record| record.options.skips_change_log && record.options.time_series.is_none());
         let current = self.history.changes.maybe_written(current.collect(), (first, last)).await;
         let names = former.map(|(_, name, _)| name).chain(current.iter().map(|record| &record.namespace));
-        let shown = names.map(|name| self.chooser.sight.shown_change(None, name, first).1);
+        let shown = names
+            .filter(|name| !name.is_temporary())
+            .map(|name| self.chooser.sight.shown_change(None, name, first).1);
         shown
             .map(|name| format!("a chosen transaction may also have written to {name}, without a change log"))
             .collect()

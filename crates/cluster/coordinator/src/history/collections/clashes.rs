@@ -241,6 +241,7 @@ impl<'a> Claims<'a> {
             match (claimant, winner, name) {
                 (Claimant::Copy(is_there), ..) => copied = is_there.then_some(digest),
                 (Claimant::Delete, ..) => is_deleted = true,
+                (Claimant::Earlier, ..) if is_deleted => {}
                 (Claimant::Target(id), Some(other), Some(name)) if other != digest => {
                     duplicate(&id, name);
                     clashes.violated.insert(name.clone());

@@ -67,7 +67,7 @@ impl Move {
 pub(super) enum Alteration {
     /// `convertToCapped` has not kept the former shards.
     Capped,
-    /// The collection's change log was off until now.
+    /// The collection's change log was off until now, when it was turned on or the collection was dropped.
     Unlogged,
     IndexDropped(String),
     Options,
@@ -114,6 +114,12 @@ impl Entry {
         };
         self.moves.extend((moved.from != moved.to).then_some(moved));
         self.is_conversion |= is_rewritten && before.is_some();
+        if after.is_none()
+            && before.is_some_and(|before| before.options.skips_change_log)
+            && !namespace.is_temporary()
+        {
+            self.alterations.push((Some(*id), namespace.clone(), Alteration::Unlogged));
+        }
         let Some((before, after)) = before.zip(after) else { return };
         let dropped = before.indexes.iter().filter(|old| after.indexes.iter().all(|new| new.id != old.id));
         let other = match () {

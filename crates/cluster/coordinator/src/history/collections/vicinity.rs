@@ -24,14 +24,15 @@ impl Arrangement<'_> {
     pub(in crate::history) async fn find_missing(
         &self,
         survey: &Survey,
-        writing: &BTreeSet<String>,
+        writing: &BTreeSet<Option<String>>,
     ) -> Result<Missing> {
         let (history, cx, mut missing) = (self.history, self.cx, Missing::default());
         let Some(vicinity) = self.vicinity(survey).filter(|_| !self.command.removes_anyway) else {
             return Ok(missing);
         };
         self.find_expiring(&vicinity, survey, &mut missing);
-        if vicinity.authors.iter().any(|(_, application)| writing.contains(application)) {
+        let is_writing = |name: &String| writing.iter().any(|own| own.as_ref().is_none_or(|own| own == name));
+        if vicinity.authors.iter().any(|(_, application)| is_writing(application)) {
             missing
                 .add("the same application has an open transaction, which may remove data".to_owned(), false);
         }
@@ -157,7 +158,9 @@ impl Arrangement<'_> {
                     missing.add(cause, is_own && is_later);
                 }
             }
-            for name in altered(Alteration::Unlogged).filter(|name| is_here(name) || is_near(name)) {
+            for name in altered(Alteration::Unlogged)
+                .filter(|name| is_here(name) || is_near(name) && !name.is_temporary())
+            {
                 missing.add(
                     format!("{} had no change log for a while", sight.shown_change(None, name, entry.time).1),
                     false,

@@ -80,7 +80,7 @@ impl Goal {
         let mut rulings =
             Rulings { is_forced, removes_anyway, stranded: missing.values, ..Rulings::default() };
         rulings.may_move = survey.may_copy && survey.shapes.len() > 1;
-        rulings.has_arithmetic = survey.has_arithmetic;
+        rulings.counters.clone_from(&survey.counters);
         rulings.doubtful_until = survey.lost_until().filter(|_| command.is_partial);
         rulings.withholds = is_incomplete && !removes_anyway || missing.cause.is_some();
         rulings.stranded.is_anything |= is_incomplete && !removes_anyway;

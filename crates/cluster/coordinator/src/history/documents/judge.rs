@@ -278,6 +278,13 @@ impl<'w> Judgement<'w> {
                 || stranded.is_unknown
                 || is_unset && stranded.is_anything
                 || is_filled && keeps_added;
+            let is_counter = || {
+                part.act
+                    .path()
+                    .and_then(paths::field)
+                    .is_some_and(|field| self.rulings.counters.contains(&field))
+            };
+            let sets_number = reads == Reads::Anything && !is_counter();
             // A common value that another write has overwritten is a coincidence, and no original that comes back.
             let has_no_original = |scalar: &Scalar| match scalar.is_common {
                 true if !is_deleted => of_write.has_gained(*scalar),
@@ -287,7 +294,6 @@ impl<'w> Judgement<'w> {
                 let is_from_here = lost_at
                     .get(&scalar)
                     .is_some_and(|paths| paths.iter().any(|path| *path != part.act.path()));
-                let sets_number = reads == Reads::Anything && !self.rulings.has_arithmetic;
                 let is_stranded = stranded.has(scalar, own.only_adds() || sets_number);
                 match scalar.is_common {
                     // The blank that a removal has left is no data.

@@ -105,7 +105,7 @@ impl Vicinity {
             }
             () if is_later => Some(Weight::Source),
             () if is_own => Some(Weight::IfCopied),
-            () => (is_beside && is_removal).then_some(Weight::IfText),
+            () => is_beside.then_some(Weight::IfText),
         };
         of_client.max(least.filter(|_| is_later)).filter(|_| !self.leaving.contains(&collection.id))
     }

@@ -3,7 +3,7 @@
 //!
 //! Always holds: rulings are only added, so the passes end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::Timestamp;
 
@@ -35,8 +35,8 @@ pub(super) struct Rulings {
     pub(super) removes_anyway: bool,
     /// Whether one kind of statement may have overwritten what another kind has copied or computed from.
     pub(super) may_move: bool,
-    /// See [`crate::history::survey::Survey::has_arithmetic`].
-    pub(super) has_arithmetic: bool,
+    /// See [`crate::history::survey::Survey::counters`].
+    pub(super) counters: BTreeSet<String>,
     /// Transactions up to this commit may have written where the history is gone.
     pub(super) doubtful_until: Option<Timestamp>,
     /// The transactions that stay, each with the reason that its documents show.
