@@ -463,9 +463,9 @@ fn caught<T>(doing: &str, call: impl FnOnce() -> raft_engine::Result<T>) -> Resu
     }
 }
 
-/// The message of a fault. The engine has its own names for a full disk, and operators look for the system's words.
+/// The message of a fault. The engine prints errors in their debug form, and operators look for the system's words for a full disk.
 fn failure(doing: &str, cause: &str) -> String {
-    let is_full = cause.contains("nospace") || cause.contains("StorageFull");
+    let is_full = cause.contains("StorageFull");
     format!("{doing} the Raft log failed: {}", if is_full { "No space left on device" } else { cause })
 }
 
@@ -476,15 +476,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_form_of_a_full_disk_is_named_in_the_same_words() {
+    fn a_full_disk_is_named_in_the_words_of_the_system() {
         let said =
             |error: raft_engine::Error| caught::<()>("writing", || Err(error)).expect_err("fails").message;
-        for error in [
-            Error::new(ErrorKind::StorageFull, "nospace").into(),
-            Error::new(ErrorKind::StorageFull, "open").into(),
-            raft_engine::Error::TryAgain("error when append [Append:2]: nospace".to_owned()),
-        ] {
-            assert_eq!(said(error), "writing the Raft log failed: No space left on device");
+        for error in [Error::from(rustix::io::Errno::NOSPC), Error::from(ErrorKind::StorageFull)] {
+            assert_eq!(said(error.into()), "writing the Raft log failed: No space left on device");
         }
         assert!(said(Error::other("pwrite").into()).contains("pwrite"));
     }
