@@ -3,7 +3,7 @@
 import os
 import time
 
-from tests.harness import Cluster, Processes
+from tests.harness import TIMEOUT_S, Cluster, Processes
 from tests.replica_set.workers import Workers
 
 RESTARTS = int(os.environ.get("PSDB_RESTARTS", "1"))
@@ -25,3 +25,17 @@ def test_a_rolling_restart_fails_no_operation(tmp_path):
             workers.await_rounds()
             workers.finish()
     print(f"{len(stops_s)} stops of {min(stops_s):.1f} to {max(stops_s):.1f} s, {workers.rounds.total()} rounds")
+
+
+def test_a_stopping_node_waits_for_the_reader_of_a_cursor(tmp_path):
+    with Processes(tmp_path) as processes:
+        node = Cluster(processes, os.environ["PSDB_PROGRAM"], count=2)[1]
+        with node.connect() as client:
+            client.shop.orders.insert_many([{"_id": number} for number in range(4)])
+            cursor = client.shop.orders.find(batch_size=2)
+            first = next(cursor)
+            node.process.terminate()
+            # The client works on its first batch for longer than an idle node needs to stop.
+            time.sleep(2)
+            assert sorted(order["_id"] for order in [first, *cursor]) == [0, 1, 2, 3]
+        assert node.process.wait(TIMEOUT_S) == 0

@@ -411,6 +411,15 @@ impl<C> Registry<C> {
         }
     }
 
+    /// The selected cursors that no `getMore` is using: the connection that opened each, and the time of its last batch.
+    pub fn idle(&self, selects: impl Fn(&C) -> bool) -> Vec<(u64, MonoTime)> {
+        let describe = |slot: &Slot<C>| match slot {
+            Slot::Idle { open, since } if selects(&open.cursor) => Some((open.connection, *since)),
+            _ => None,
+        };
+        self.slots.lock().by_id.values().filter_map(describe).collect()
+    }
+
     /// The current metrics.
     pub fn metrics(&self) -> CursorMetrics {
         let slots = self.slots.lock();

@@ -25,6 +25,8 @@ use crate::state::{Phase, WireState};
 const QUIESCING_SHARE: u32 = 5;
 /// Clients have left if they have sent no work for this long.
 const QUIET: Duration = Duration::from_millis(500);
+/// A client may work on a batch for this long. After that, its cursor is most likely abandoned.
+const CURSOR_QUIET: Duration = Duration::from_secs(10);
 /// The time for a driver to notice the error of its monitor, even if it has sent nothing lately.
 const NOTICE: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -58,9 +60,12 @@ fn is_in_use(state: &WireState) -> bool {
     let has_recent_work = clients.iter().any(|client| {
         client.last_work().is_some_and(|at| now.since(at) < QUIET) || is_working(state, client)
     });
-    // A transaction whose client has closed its connection is most likely abandoned.
+    // A transaction or a cursor whose client has closed its connection is most likely abandoned.
+    let is_open = |connection| state.clients.get(connection).is_some();
+    let is_read = |(connection, last_batch)| now.since(last_batch) < CURSOR_QUIET && is_open(connection);
     has_recent_work
-        || state.backend.open_transactions().iter().any(|open| state.clients.get(open.connection).is_some())
+        || state.backend.open_transactions().iter().any(|open| is_open(open.connection))
+        || state.backend.idle_cursors().into_iter().any(is_read)
 }
 
 /// Whether the client runs a read or a write. A change stream or a tailable cursor never ends.

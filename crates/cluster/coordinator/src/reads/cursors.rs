@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use base::{Reservation, Result, Timestamp};
+use base::{MonoTime, Reservation, Result, Timestamp};
 use cluster::command::{CursorId, CursorReply, GetMoreCommand};
 use cluster::context::offload::CursorAccount;
 use cluster::cursor::{OpenCursor, Registry};
@@ -61,6 +61,11 @@ impl Cursors {
     /// The registry, in which cursors are counted and closed.
     pub fn registry(&self) -> &Registry<ClientCursor> {
         &self.registry
+    }
+
+    /// [`Registry::idle`] for the cursors that have an end.
+    pub fn idle_queries(&self) -> Vec<(u64, MonoTime)> {
+        self.registry.idle(|cursor| matches!(cursor.rest, Cursor::Query(_)))
     }
 
     /// The reply with the first batch. Registers the cursor for the rest.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Namespace, Result};
+use base::{MonoTime, Namespace, Result};
 use bson::Document;
 use cluster::command::{CursorId, CursorReply, GetMoreCommand, OperationContext, Watch};
 use cluster::context::read_time::ReadAt;
@@ -23,6 +23,9 @@ pub trait CursorBackend: Send + Sync + 'static {
     fn cursor_inputs(&self, cursor: CursorId) -> Option<Arc<Vec<Namespace>>>;
     /// The change stream of an open cursor, if it is one.
     fn cursor_watch(&self, cursor: CursorId) -> Option<Arc<Watch>>;
+    /// The cursors that wait for a `getMore`, without change streams and tailable cursors: the connection that opened each, and the
+    /// time of its last batch.
+    fn idle_cursors(&self) -> Vec<(u64, MonoTime)>;
     /// Returns the cursors that were open and are now closed, each once. `may_close` selects the namespaces on which the user
     /// can close the cursors of others.
     fn kill_cursors<'a>(
@@ -61,6 +64,10 @@ impl CursorBackend for Router {
 
     fn cursor_watch(&self, cursor: CursorId) -> Option<Arc<Watch>> {
         self.coordinator.cursors.registry().watch(cursor)
+    }
+
+    fn idle_cursors(&self) -> Vec<(u64, MonoTime)> {
+        self.coordinator.cursors.idle_queries()
     }
 
     fn kill_cursors<'a>(

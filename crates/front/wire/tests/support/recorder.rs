@@ -433,6 +433,10 @@ impl CursorBackend for Recorder {
         None
     }
 
+    fn idle_cursors(&self) -> Vec<(u64, base::MonoTime)> {
+        Vec::new()
+    }
+
     fn kill_cursors<'a>(
         &'a self,
         cx: &'a OperationContext,
