@@ -33,6 +33,9 @@ const ANSWER_MS_MAX: u64 = 200;
 /// every snapshot.
 const SILENT_ANSWER_MS_MAX: u64 = 10;
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
+/// How long a client's snapshot waits for a node that is connected. Such a node has most likely only paused. It may have primaries, or be
+/// needed for a majority while another node restarts, and a later statement cannot be repeated with another time.
+const PAUSE_MS_MAX: u64 = 1_000;
 /// How far a proposal is at least ahead of the wall clock if there are other nodes, and at most ahead of the fastest clock.
 const LEAD_MS_MIN: i64 = 1;
 const LEAD_MS_MAX: i64 = 1_000;
@@ -77,6 +80,8 @@ pub struct ReadTimes {
     unrenewed: Mutex<VecDeque<(base::MonoTime, Timestamp)>>,
     /// When each node last did not answer.
     silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
+    /// The nodes that have exceeded [`PAUSE_MS_MAX`], and have neither answered nor lost their connection since.
+    hung: Mutex<BTreeSet<NodeId>>,
     first_lead: FirstLead,
 }
 
@@ -160,6 +165,7 @@ impl ReadTimes {
             recent,
             unrenewed: Mutex::default(),
             silent,
+            hung: Mutex::default(),
             first_lead,
         }
     }
@@ -277,7 +283,11 @@ impl ReadTimes {
                     self.cluster.roster.other_members().into_iter().filter(|node| !nodes.contains(node)),
                 );
             }
-            let opened = self.open_time(time, purpose, &nodes).await;
+            let opened = tokio::select! {
+                biased;
+                opened = self.open_time(time, purpose, &nodes) => opened,
+                reason = cx.cancelled(&self.cluster.clock) => return Err(reason.error()),
+            };
             if proposal == 0 {
                 self.first_lead.note(opened.is_some());
             }
@@ -380,13 +390,12 @@ impl ReadTimes {
         let awaited =
             nodes.iter().copied().filter(|node| *node != cluster.node && !chosen.silent.contains(node));
         let suspects = &self.suspect_nodes(nodes);
-        let ask = |node| async move {
-            let limit_ms = if suspects.contains(&node) { SILENT_ANSWER_MS_MAX } else { ANSWER_MS_MAX };
-            (node, cluster.peers.call(node, request.clone(), Duration::from_millis(limit_ms)).await)
-        };
+        let ask =
+            |node| async move { (node, self.ask(node, request, lifetime, suspects.contains(&node)).await) };
         let (answers, mut logs) = (join_all(awaited.map(ask)).await, CatalogLogs::new());
         for (node, answer) in [(cluster.node, own)].into_iter().chain(answers) {
-            let is_silent = matches!(answer, Err(PeerFailure::Unreachable(_) | PeerFailure::Lost(_)));
+            // A starting node refuses every request. Another time would not help.
+            let is_silent = answer.is_err();
             self.note_silence(node, is_silent);
             match opened(node, &answer) {
                 Some(opened) => chosen.note(opened),
@@ -404,6 +413,31 @@ impl ReadTimes {
             return None;
         }
         Some((chosen, logs))
+    }
+
+    /// Asks a node to open a time, and waits for as long as its answer is likely and useful.
+    async fn ask(
+        &self,
+        node: NodeId,
+        request: &PeerRequest,
+        lifetime: Lifetime,
+        is_suspect: bool,
+    ) -> Result<PeerReply, PeerFailure> {
+        let (peers, clock) = (&self.cluster.peers, &self.cluster.clock);
+        let is_connected = || peers.connection_age(node).is_some();
+        let limit_ms = match lifetime {
+            Lifetime::Client if is_connected() && !self.hung.lock().contains(&node) => PAUSE_MS_MAX,
+            _ if is_suspect => SILENT_ANSWER_MS_MAX,
+            _ => ANSWER_MS_MAX,
+        };
+        let began = clock.monotonic();
+        let answer = peers.call(node, request.clone(), Duration::from_millis(limit_ms)).await;
+        if answer.is_ok() || !is_connected() {
+            self.hung.lock().remove(&node);
+        } else if clock.monotonic().since(began) >= Duration::from_millis(PAUSE_MS_MAX) {
+            self.hung.lock().insert(node);
+        }
+        answer
     }
 
     /// The far nodes that a transaction need not wait for, if its first statement is about this collection.

@@ -101,6 +101,7 @@ struct Lanes {
     leadership: Arc<Lane>,
     /// The node that relays both.
     relay: Option<NodeId>,
+    opened: Instant,
 }
 
 impl Lanes {
@@ -278,6 +279,14 @@ impl Link {
         Some(Outage { reason, is_refused, duration: since.elapsed() })
     }
 
+    /// `None` while there is no connection.
+    pub(crate) fn connection_age(&self) -> Option<Duration> {
+        match &*self.state.borrow() {
+            State::Up(lanes) => Some(lanes.opened.elapsed()),
+            State::Down(_) => None,
+        }
+    }
+
     async fn run(self: Arc<Link>) {
         let (mut backoff, mut detour) = (BACKOFF_MIN, Detour::default());
         loop {
@@ -319,7 +328,7 @@ impl Link {
     ) -> Result<Session, ConnectionFailure> {
         let destination = self.context.destination_through(relay, self.peer, &self.address);
         let relay = relay.filter(|_| destination.tunnel.is_some());
-        let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane(), relay };
+        let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane(), relay, opened: Instant::now() };
         let _closing = [&lanes.data, &lanes.leadership].map(|lane| CloseOnDrop(lane.clone()));
         // For each round trip. One limit for all of them would be too short for a far node, or too long after a partition.
         let round_trip = self.round_trip.get().max(round_trip_min);

@@ -264,6 +264,10 @@ impl Peers for Network {
         self.link(node)?.outage()
     }
 
+    fn connection_age(&self, node: NodeId) -> Option<Duration> {
+        self.link(node)?.connection_age()
+    }
+
     fn relay(&self, to: NodeId) -> Option<NodeId> {
         self.link(to)?.health().relay
     }

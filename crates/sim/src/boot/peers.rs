@@ -52,6 +52,11 @@ impl Peers for PeerConnections {
         Some(Outage { reason: format!("there is no connection to {to}"), is_refused: false, duration })
     }
 
+    /// Connections are not simulated, so none is new.
+    fn connection_age(&self, to: NodeId) -> Option<Duration> {
+        self.world.is_connected(self.from, to)?.then_some(Duration::MAX)
+    }
+
     fn relay(&self, to: NodeId) -> Option<NodeId> {
         self.world.network.relay(self.from, to)
     }

@@ -237,16 +237,22 @@ impl World {
     /// For how long a node has had no connection to another. Only the nodes of a month know that, because their health reports it. In
     /// other runs, nodes must cope with faults that they have not detected.
     pub(crate) fn outage(&self, from: NodeId, to: NodeId) -> Option<Duration> {
-        if self.options.kind() != Kind::Month && !*self.network.reports_outages.lock() {
-            return None;
-        }
-        let mut way = self.network.relay(from, to).into_iter().chain([to]);
+        let is_connected = self.is_connected(from, to)?;
         let mut outages = self.network.outages.lock();
-        if self.network.is_blocked(from, to) || way.any(|node| self.node(node).process().is_none()) {
+        if !is_connected {
             return Some(outages.entry((from, to)).or_insert_with(Instant::now).elapsed());
         }
         outages.remove(&(from, to));
         None
+    }
+
+    /// Whether a node has a connection to another. `None` if nodes know of no outages.
+    pub(crate) fn is_connected(&self, from: NodeId, to: NodeId) -> Option<bool> {
+        if self.options.kind() != Kind::Month && !*self.network.reports_outages.lock() {
+            return None;
+        }
+        let mut way = self.network.relay(from, to).into_iter().chain([to]);
+        Some(!self.network.is_blocked(from, to) && way.all(|node| self.node(node).process().is_some()))
     }
 
     /// The time that a node sends with a message.

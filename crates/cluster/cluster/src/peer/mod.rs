@@ -641,6 +641,11 @@ pub trait Peers: Send + Sync + 'static {
         None
     }
 
+    /// For how long the connection to a node has been up. `None` unless it is known to be up.
+    fn connection_age(&self, _node: NodeId) -> Option<Duration> {
+        None
+    }
+
     /// The node that relays the connection to another one, because their own link is broken.
     fn relay(&self, _to: NodeId) -> Option<NodeId> {
         None

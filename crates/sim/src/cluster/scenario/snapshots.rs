@@ -12,7 +12,8 @@ use router::{FIRST_NODE, OperationContext, ReadBackend};
 
 use super::Outcome;
 use super::fixture::{
-    ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, context_at, expect, find_all, increment,
+    ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, Transaction, context_at, expect, find_all,
+    increment,
 };
 use crate::cluster::check;
 use crate::faults::isolation;
@@ -23,6 +24,8 @@ use crate::world::sleep_ms;
 
 /// How far a clock is ahead: further than the others get during an election.
 pub(super) const AHEAD_MS: i64 = 60_000;
+/// Longer than a router waits for a node that is not connected, and shorter than a connection may be silent.
+const PAUSE_MS: u64 = 600;
 
 /// Two of three voters acknowledge a write at a high time, and do not answer when the snapshot is chosen. Their replicas then move
 /// to nodes that did answer.
@@ -141,17 +144,35 @@ pub(super) async fn a_router_with_a_slow_clock_reads_after_a_write(fixture: &Fix
     Ok(())
 }
 
-/// Without a fault, the state at a snapshot is always kept.
+/// The state at a snapshot is kept while another node is down or starts, even if the primary's node pauses.
 pub(super) async fn a_shard_changes_before_its_first_read(fixture: &Fixture) -> Outcome {
-    // Another node that does not answer makes no difference.
-    let _silent = fixture.world.gates.add(Effect::LoseRequest, |to, request| {
-        to == FIRST_NODE && matches!(request, PeerRequest::OpenReadTime(_))
-    });
-    let transaction = fixture.begin(1).await?;
+    let gate = |effect, node| {
+        let selects = move |to, request: &_| to == node && matches!(request, &PeerRequest::OpenReadTime(_));
+        fixture.world.gates.add(effect, selects)
+    };
+    let down = gate(Effect::LoseRequest, FIRST_NODE);
+    expect_kept_state(fixture, fixture.begin(1).await?, 0).await?;
+
+    fixture.world.network.report_outages();
+    let paused = gate(Effect::Hold, PARTICIPANT_NODE);
+    let resume = async move {
+        sleep_ms(PAUSE_MS).await;
+        drop(paused);
+    };
+    let (transaction, ()) = tokio::join!(fixture.begin(2), resume);
+    expect_kept_state(fixture, transaction?, 1).await?;
+
+    drop(down);
+    let _starting = gate(Effect::Refuse, FIRST_NODE);
+    expect_kept_state(fixture, fixture.begin(3).await?, 2).await
+}
+
+/// Increments the counter, and checks that the transaction still reads its value from before.
+async fn expect_kept_state(fixture: &Fixture, transaction: Transaction<'_>, counter: i32) -> Outcome {
     // The client's own write has a later time than its snapshot.
     fixture.write_with(ROUTER, OperationContext::default(), PARTICIPANT, increment()).await?;
-    fixture.expect(PARTICIPANT, &[1]).await?;
-    expect("the snapshot", transaction.read(PARTICIPANT).await?, vec![0])
+    fixture.expect(PARTICIPANT, &[counter + 1]).await?;
+    expect("the snapshot", transaction.read(PARTICIPANT).await?, vec![counter])
 }
 
 /// In the snapshot, the document is only prepared. It is read when the commit record is gone and the session has moved on.
