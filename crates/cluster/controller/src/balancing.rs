@@ -41,6 +41,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 const TRANSFERS_TIME: Duration = Duration::from_millis(1_500);
 /// Most transfers that wait for their answers.
 const TRANSFERS_AT_A_TIME: usize = 64;
+/// A node gets no primaries for this long after it has connected. It lacks the snapshots of the transactions that began before.
+const RETURN_DELAY: Duration = Duration::from_secs(5);
 /// A shorter interval is not used to measure operations per second.
 const MEASURED_MS_MIN: u64 = 500;
 /// The weight of the previous mean of operations per second in each round. Old load is forgotten within minutes.
@@ -327,9 +329,19 @@ impl Balancer {
         for proposal in self.begin_splits(&catalog, others).await {
             self.carry_out(&catalog, &observed, proposal).await;
         }
+        transfers.retain(|transfer| match (from(transfer), &transfer.action) {
+            (Some(from), Action::TransferPrimary { to, .. }) => !self.has_just_connected(from, *to),
+            _ => true,
+        });
         transfers.truncate(self.memory.lock().pace.allow(transfers.len(), latencies));
         self.transfer(&catalog, &observed, transfers, TRANSFERS_TIME).await;
         Ok(())
+    }
+
+    /// Whether `to` may have been away from `from` a moment ago. Of itself, this node knows only its connection to `from`.
+    fn has_just_connected(&self, from: NodeId, to: NodeId) -> bool {
+        let other = if to == self.cluster.node { from } else { to };
+        self.cluster.peers.connection_age(other).is_some_and(|age| age < RETURN_DELAY)
     }
 
     /// The proposals for which the disks have room. A split for load that must wait gives way to the moves that may make room.

@@ -21,6 +21,7 @@ use base::limits;
 use futures::future::BoxFuture;
 use replica::ThreadSpawner;
 use replica::spawn::Spawner;
+use router::peer::Peers;
 use router::{Host, Router, RouterOptions};
 use rpc::Network;
 use storage::{DataDirectory, EngineRaftLog, TemporaryFiles};
@@ -43,6 +44,9 @@ use crate::{Failure, audit};
 
 /// Threads that apply committed writes to the store.
 const APPLY_THREADS: usize = 2;
+/// How long a starting node waits for its connections to other nodes before it serves clients, and how often it checks them.
+const CONNECTIONS_WAIT: Duration = Duration::from_secs(2);
+const CONNECTIONS_POLL: Duration = Duration::from_millis(5);
 
 /// A running node.
 pub struct Server {
@@ -159,6 +163,7 @@ impl Server {
                 fault = host.faulted() => return Err(fault.into()),
             }
         }
+        await_connections(&network).await;
         ground.serve(engines, (host, router, network), background, state, founding)
     }
 
@@ -256,6 +261,16 @@ impl Server {
             info!("stopped");
             Ok(())
         })
+    }
+}
+
+/// Waits until each other node is connected, or known to be stopped. The first transactions would otherwise have snapshots that these
+/// nodes do not keep.
+async fn await_connections(network: &Network) {
+    let began = tokio::time::Instant::now();
+    let is_connecting = |node| network.outage(node).is_some_and(|outage| !outage.is_refused);
+    while network.health().into_keys().any(is_connecting) && began.elapsed() < CONNECTIONS_WAIT {
+        tokio::time::sleep(CONNECTIONS_POLL).await;
     }
 }
 
