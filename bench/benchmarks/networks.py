@@ -35,7 +35,8 @@ def filled(program: str, places: Sequence[str]) -> Iterator[LinkedCluster]:
             client.shop.c.insert_many({"_id": n} for n in range(DOCUMENTS))
         cluster.separate_regions(ROUND_TRIP_S)
         # For the nodes to measure the distances, and for the catalog's voters to follow the zones.
-        time.sleep(5)
+        # A node counts as far after 16 pings, of which there is at least one a second.
+        time.sleep(17)
         yield cluster
 
 

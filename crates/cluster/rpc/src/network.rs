@@ -260,6 +260,10 @@ impl Peers for Network {
         self.inner.links.read().by_node.values().map(|link| link.round_trip.get()).max().unwrap_or_default()
     }
 
+    fn steady_round_trip(&self, to: NodeId) -> Duration {
+        self.link(to).map_or(Duration::ZERO, |link| link.round_trip.steady())
+    }
+
     fn outage(&self, node: NodeId) -> Option<Outage> {
         self.link(node)?.outage()
     }

@@ -44,6 +44,12 @@ impl RoundTrip {
         Duration::from_millis(self.peak_ms.load(Ordering::Relaxed))
     }
 
+    /// The least of the samples behind the peak, if the peak is at most twice as long. Otherwise zero.
+    pub(crate) fn steady(&self) -> Duration {
+        let least = self.samples.lock().iter().copied().min().unwrap_or_default();
+        if self.peak() <= 2 * least { least } else { Duration::ZERO }
+    }
+
     pub(crate) fn forget_peak(&self) {
         self.samples.lock().truncate(SAMPLES);
         self.peak_ms.store(0, Ordering::Relaxed);
@@ -72,6 +78,18 @@ mod tests {
             round_trip.get().as_millis()
         });
         assert_eq!(estimates, [1, 1, 1, 2, 2, 500, 3]);
+    }
+
+    #[test]
+    fn the_round_trip_to_a_far_node_is_steady_and_that_to_a_busy_node_is_not() {
+        let steady_ms = |samples_ms: &[u64]| {
+            let round_trip = RoundTrip::default();
+            samples_ms.iter().for_each(|ms| round_trip.add(Duration::from_millis(*ms)));
+            round_trip.steady().as_millis()
+        };
+        assert_eq!(steady_ms(&[72, 70, 900, 95, 71]), 70);
+        assert_eq!(steady_ms(&[30, 140, 45, 90, 35]), 0);
+        assert_eq!(steady_ms(&[1, 2, 60, 70, 65]), 0);
     }
 
     #[test]

@@ -17,7 +17,8 @@ use super::replicas::LocalReplicas;
 use crate::context::read_time::ReadTime;
 use crate::peer::Peers;
 
-/// A node is far if its round trip exceeds that of a majority by half, and by this.
+/// A node is far if its round trip exceeds that of a majority by half, and by this. The round trip must be steady: a busy node would
+/// often get a time too late, and transactions would fail.
 pub(crate) const MARGIN: Duration = Duration::from_millis(16);
 
 /// Decides whether snapshots wait for far nodes.
@@ -53,7 +54,7 @@ impl FarNodes {
         let Some(of_majority) = trips.get(trips.len() / 2) else { return Vec::new() };
         let (mut nodes, catalog) = (self.roster.other_members(), self.catalog.copy());
         nodes.retain(|node| {
-            catalog.is_slow(*node) || self.peers.round_trip(*node) > *of_majority * 3 / 2 + MARGIN
+            catalog.is_slow(*node) || self.peers.steady_round_trip(*node) > *of_majority * 3 / 2 + MARGIN
         });
         nodes
     }

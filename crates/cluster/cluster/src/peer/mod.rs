@@ -636,6 +636,11 @@ pub trait Peers: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// The round trip to a node if it is steady. Zero if it varies, as it does for a node that is only busy.
+    fn steady_round_trip(&self, to: NodeId) -> Duration {
+        self.round_trip(to)
+    }
+
     /// The outage of the connection to a node, if it is known to be down.
     fn outage(&self, _node: NodeId) -> Option<Outage> {
         None
