@@ -3,7 +3,9 @@
 import os
 import time
 
-from tests.harness import TIMEOUT_S, Cluster, Processes
+import pymongo
+
+from tests.harness import TIMEOUT_S, Cluster, Processes, until
 from tests.replica_set.workers import Workers
 
 RESTARTS = int(os.environ.get("PSDB_RESTARTS", "1"))
@@ -39,3 +41,28 @@ def test_a_stopping_node_waits_for_the_reader_of_a_cursor(tmp_path):
             time.sleep(2)
             assert sorted(order["_id"] for order in [first, *cursor]) == [0, 1, 2, 3]
         assert node.process.wait(TIMEOUT_S) == 0
+
+
+class Heartbeats(pymongo.monitoring.ServerHeartbeatListener):
+    def __init__(self):
+        self.is_streaming, self.errors = False, []
+
+    def started(self, event):
+        self.is_streaming |= event.awaited
+
+    def succeeded(self, event):
+        pass
+
+    def failed(self, event):
+        self.errors.append(event.reply)
+
+
+def test_the_monitor_of_a_driver_sees_a_stop_as_a_network_error(tmp_path):
+    """After any other error, the Node.js driver keeps the long round trip of the stopping node, and does not notice the next stop."""
+    with Processes(tmp_path) as processes:
+        node, heartbeats = Cluster(processes, os.environ["PSDB_PROGRAM"], count=2)[1], Heartbeats()
+        with node.connect(event_listeners=[heartbeats], serverMonitoringMode="stream"):
+            until(lambda: heartbeats.is_streaming, "a waiting hello")
+            node.stop()
+            until(lambda: heartbeats.errors, "the error of the monitor")
+        assert type(heartbeats.errors[0]) is pymongo.errors.AutoReconnect

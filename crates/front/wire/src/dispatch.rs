@@ -33,7 +33,7 @@ use crate::metrics::LatencyKind;
 use crate::operations::namespace;
 use crate::profiler::Ended;
 use crate::profiler::shape_statistics::Execution;
-use crate::state::WireState;
+use crate::state::{Phase, WireState};
 use crate::write_concern::WriteConcern;
 
 /// How many times larger a parsed command may be than its message.
@@ -106,6 +106,14 @@ pub(crate) async fn run(
         // The client reads no reply, so it would never sign in again, and lose all further writes.
         return Outcome::Close;
     }
+    if failure == Some(Code::SHUTDOWN_IN_PROGRESS)
+        && state.phase() >= Phase::Quiescing
+        && is_awaited_hello(spec, request)
+    {
+        // Only a network error makes the Node.js driver forget this node's late answers (`crate::planned_stop`). After a quick
+        // restart, it would keep that round trip for ever.
+        return Outcome::Close;
+    }
     let now = state.clock.monotonic();
     let mut elapsed = now.since(started);
     client.is_tailing.store(offload.data_wait().is_some(), std::sync::atomic::Ordering::Relaxed);
@@ -145,6 +153,11 @@ pub(crate) async fn run(
         state.profiler.observe(&ended, state.clock.as_ref(), state.entropy.as_ref(), state.settings.memory);
     }
     outcome
+}
+
+/// Whether a request comes from a monitor that waits for changes.
+fn is_awaited_hello(spec: &Spec, request: &Request) -> bool {
+    spec.name == "hello" && DocRef::Raw(request.body.as_raw()).get("maxAwaitTimeMS").is_some()
 }
 
 async fn run_with_fail_point<'r>(

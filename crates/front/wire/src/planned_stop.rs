@@ -5,7 +5,7 @@
 //!
 //! 1. [`Phase::Slow`]: `hello` answers late. Drivers select among the nodes with about the shortest round trip, and measure that every
 //!    ten seconds.
-//! 2. [`Phase::Quiescing`]: `hello` fails, as in the quiesce mode of `mongos`. The other drivers give the node up.
+//! 2. [`Phase::Quiescing`]: `hello` fails, as in the quiesce mode of `mongos`. A monitor that waits loses its connection. The other drivers give the node up.
 //! 3. [`Phase::Closing`]: the listener closes each connection after its running command.
 //!
 //! Always holds: all other commands are served until the last phase. A phase ends early when clients have stopped sending work.
