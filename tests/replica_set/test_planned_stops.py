@@ -1,11 +1,13 @@
 """Drivers with their default options write while each node in turn is stopped and started. No operation may fail, although none is repeated."""
 
 import os
+import signal
+import socket
 import time
 
 import pymongo
 
-from tests.harness import TIMEOUT_S, Cluster, Processes, until
+from tests.harness import HOST, TIMEOUT_S, Cluster, Processes, listens, until
 from tests.replica_set.workers import Workers
 
 RESTARTS = int(os.environ.get("PSDB_RESTARTS", "1"))
@@ -66,3 +68,17 @@ def test_the_monitor_of_a_driver_sees_a_stop_as_a_network_error(tmp_path):
             node.stop()
             until(lambda: heartbeats.errors, "the error of the monitor")
         assert type(heartbeats.errors[0]) is pymongo.errors.AutoReconnect
+
+
+def test_a_restarted_node_closes_the_connections_that_have_waited_for_it(tmp_path):
+    """A driver would take the wait for the node's round trip, and prefer the next node that stops."""
+    with Processes(tmp_path) as processes:
+        cluster = Cluster(processes, os.environ["PSDB_PROGRAM"], count=3)
+        node = cluster[1]
+        node.stop()
+        # The start waits for the connection to this node.
+        cluster[2].process.send_signal(signal.SIGSTOP)
+        node.spawn()
+        until(lambda: listens(node.port), "the opening of the port", interval_s=0.01)
+        with socket.create_connection((HOST, node.port), TIMEOUT_S) as early:
+            assert early.recv(1) == b""

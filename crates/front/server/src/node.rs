@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::limits;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::ThreadSpawner;
 use replica::spawn::Spawner;
@@ -25,6 +26,7 @@ use router::peer::Peers;
 use router::{Host, Router, RouterOptions};
 use rpc::Network;
 use storage::{DataDirectory, EngineRaftLog, TemporaryFiles};
+use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tracing::info;
@@ -47,6 +49,8 @@ const APPLY_THREADS: usize = 2;
 /// How long a starting node waits for its connections to other nodes before it serves clients, and how often it checks them.
 const CONNECTIONS_WAIT: Duration = Duration::from_secs(2);
 const CONNECTIONS_POLL: Duration = Duration::from_millis(5);
+/// Most connections that wait for a listener.
+const BACKLOG_MAX: usize = 4_096;
 
 /// A running node.
 pub struct Server {
@@ -164,6 +168,9 @@ impl Server {
             }
         }
         await_connections(&network).await;
+        if !network.health().is_empty() {
+            ground.clients.iter().for_each(close_backlog);
+        }
         ground.serve(engines, (host, router, network), background, state, founding)
     }
 
@@ -272,6 +279,13 @@ async fn await_connections(network: &Network) {
     while network.health().into_keys().any(is_connecting) && began.elapsed() < CONNECTIONS_WAIT {
         tokio::time::sleep(CONNECTIONS_POLL).await;
     }
+}
+
+/// Closes the connections that have waited for the start. A driver would take that wait for the round trip to this node, and for
+/// minutes prefer even a node that is stopping.
+fn close_backlog(listener: &TcpListener) {
+    let waiting = || tokio::task::unconstrained(listener.accept()).now_or_never()?.ok();
+    std::iter::from_fn(waiting).take(BACKLOG_MAX).for_each(drop);
 }
 
 fn spawner() -> Result<Arc<dyn Spawner>, Failure> {
