@@ -122,7 +122,7 @@ pub(crate) async fn run(
         Some(waited) => elapsed = elapsed.saturating_sub(waited),
         None => {
             record_latency(state, spec, elapsed);
-            if matches!(spec.latency, LatencyKind::Read | LatencyKind::Write) {
+            if spec.is_work() {
                 client.note_work(now);
             }
         }

@@ -18,7 +18,6 @@ use tracing::info;
 
 use crate::clients::Client;
 use crate::command;
-use crate::metrics::LatencyKind;
 use crate::state::{Phase, WireState};
 
 /// The part of the grace period that is left for drivers whose monitors have failed.
@@ -68,13 +67,13 @@ fn is_in_use(state: &WireState) -> bool {
         || state.backend.idle_cursors().into_iter().any(is_read)
 }
 
-/// Whether the client runs a read or a write. A change stream or a tailable cursor never ends.
+/// Whether the client runs a read, a write or the end of a transaction. A change stream or a tailable cursor never ends.
 fn is_working(state: &WireState, client: &Client) -> bool {
     let Some((name, cursor)) = client.running.lock().command.as_ref().map(|own| (own.name, own.cursor()))
     else {
         return false;
     };
-    command::find(name).is_some_and(|spec| matches!(spec.latency, LatencyKind::Read | LatencyKind::Write))
+    command::find(name).is_some_and(|spec| spec.is_work())
         && cursor.is_none_or(|cursor| {
             !client.is_tailing.load(Ordering::Relaxed) && state.backend.cursor_watch(cursor).is_none()
         })

@@ -146,4 +146,10 @@ impl Spec {
             run,
         }
     }
+
+    /// Whether it shows that an application still uses this node (`crate::planned_stop`).
+    pub(crate) fn is_work(&self) -> bool {
+        matches!(self.latency, LatencyKind::Read | LatencyKind::Write)
+            || matches!(self.name, "commitTransaction" | "abortTransaction")
+    }
 }
