@@ -404,7 +404,7 @@ impl LogWriter for HistoryKeeper {
 }
 
 fn value(key: &str, value: &impl Encode<()>) -> (String, Bytes) {
-    let bytes = base::cbor::encode_with_capacity(value, 16).expect("numbers always encode");
+    let bytes = base::cbor::encode(value).expect("numbers always encode");
     (key.to_owned(), bytes.into())
 }
 

@@ -10,6 +10,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::cbor::{Rope, USUAL_BYTES, decode_shared, encode_shared};
 use base::limits::{PEER_ANSWER_BYTES_MAX, PEER_FRAME_BYTES};
 use base::{Code, Error, HybridClock, Interrupt, InterruptReason, NodeId};
 use bytes::Bytes;
@@ -153,7 +154,7 @@ impl Incoming {
             }
         }
         for request in frame.requests {
-            let units = request_units(request.content.len());
+            let units = request_units(request.content.len_bytes());
             let permit = self.room.clone().try_acquire_many_owned(units).ok();
             let (sequence, running) = (request.sequence, self.running.clone());
             let interrupt = running.begin(sequence);
@@ -168,8 +169,8 @@ impl Incoming {
     }
 
     /// Decodes a Raft message. An invalid one is dropped, because Raft tolerates the loss of messages.
-    fn raft(&self, message: Bytes) -> Option<Message> {
-        let read = base::cbor::decode::<RaftMessage>(&message).and_then(Message::try_from);
+    fn raft(&self, message: Rope) -> Option<Message> {
+        let read = decode_shared::<RaftMessage>(&message.into_bytes()).and_then(Message::try_from);
         read.inspect_err(
             |error| tracing::warn!(peer = %self.from, %error, "an invalid Raft message was dropped"),
         )
@@ -193,7 +194,7 @@ async fn handle(
 ) {
     let Numbered { sequence, content } = request;
     let done = match permit {
-        Some(_) => perform(from, &*service, content, interrupt).await,
+        Some(_) => perform(from, &*service, content.into_bytes(), interrupt).await,
         None => Err(PeerFailure::Unreachable("too many requests of this peer are running".to_owned())),
     };
     answers.push(Numbered { sequence, content: encode_answer(done) }).await;
@@ -206,7 +207,7 @@ async fn perform(
     encoded: Bytes,
     interrupt: Interrupt,
 ) -> Result<PeerReply, PeerFailure> {
-    let request: PeerRequest = base::cbor::decode(&encoded).map_err(refused)?;
+    let request: PeerRequest = decode_shared(&encoded).map_err(refused)?;
     drop(encoded);
     // Without this, a panic would leave the other node waiting.
     let handled = AssertUnwindSafe(service.handle(from, request, interrupt)).catch_unwind().await;
@@ -218,19 +219,21 @@ fn refused(error: Error) -> PeerFailure {
 }
 
 /// Encodes a reply. A reply that cannot be encoded, or is too large, is replaced by an error.
-pub(crate) fn encode_answer(answer: Result<PeerReply, PeerFailure>) -> Bytes {
-    let encoded = match base::cbor::encode(&answer) {
-        Ok(bytes) if bytes.len() <= SINGLE_BYTES_MAX => Ok(bytes),
+pub(crate) fn encode_answer(answer: Result<PeerReply, PeerFailure>) -> Rope {
+    let encoded = match encode_shared(&answer, USUAL_BYTES) {
+        Ok(bytes) if bytes.len_bytes() <= SINGLE_BYTES_MAX => Ok(bytes),
         Ok(bytes) => {
-            let message =
-                format!("a reply of {} bytes exceeds the limit for messages between nodes", bytes.len());
+            let message = format!(
+                "a reply of {} bytes exceeds the limit for messages between nodes",
+                bytes.len_bytes()
+            );
             let error = Error::new(Code::BSON_OBJECT_TOO_LARGE, message);
-            base::cbor::encode(&Err::<PeerReply, _>(refused(error)))
+            encode_shared(&Err::<PeerReply, _>(refused(error)), USUAL_BYTES)
         }
-        Err(error) => base::cbor::encode(&without_unencodable(answer, error)),
+        Err(error) => encode_shared(&without_unencodable(answer, error), USUAL_BYTES),
     };
     // An error without details always encodes.
-    encoded.map(Bytes::from).unwrap_or_default()
+    encoded.unwrap_or_default()
 }
 
 /// Replaces the parts of a reply that cannot be encoded by errors. The other operations of the request keep their
@@ -283,7 +286,7 @@ impl Answers {
 
     /// Queues a reply once there is room. Drops it if the stream has ended.
     async fn push(&self, answer: Numbered) {
-        let units = u32::try_from(answer.content.len().div_ceil(ROOM_UNIT_BYTES)).unwrap_or(u32::MAX);
+        let units = u32::try_from(answer.content.len_bytes().div_ceil(ROOM_UNIT_BYTES)).unwrap_or(u32::MAX);
         let Ok(permit) = self.room.clone().acquire_many_owned(units).await else { return };
         let mut state = self.state.lock();
         if !state.closed {
@@ -320,7 +323,7 @@ impl Answers {
         while taken < PEER_FRAME_BYTES
             && let Some((answer, _)) = state.queue.pop_front()
         {
-            taken += answer.content.len();
+            taken += answer.content.len_bytes();
             answers.push(answer);
         }
         (!answers.is_empty()).then(|| Some(Ok(Frame { answers, ..self.frame() })))

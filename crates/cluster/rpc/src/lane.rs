@@ -9,6 +9,7 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use base::cbor::{Rope, encode_shared};
 use base::limits::{PEER_FRAME_BYTES, PEER_RAFT_QUEUE_BYTES_MAX};
 use base::{HybridClock, Result, ShardId};
 use bytes::Bytes;
@@ -155,7 +156,7 @@ impl Lane {
 
     /// Sends an encoded request and waits for its encoded reply. If the connection ends first, fails with
     /// `Unreachable` if the request was not sent yet, and with `Lost` otherwise.
-    pub(crate) async fn request(&self, content: Bytes) -> Result<Bytes, PeerFailure> {
+    pub(crate) async fn request(&self, content: Rope) -> Result<Bytes, PeerFailure> {
         let (answer, answered) = oneshot::channel();
         let waiting = {
             let mut state = self.state.lock();
@@ -179,7 +180,7 @@ impl Lane {
         let waiting = self.state.lock().waiting.remove(&answer.sequence);
         if let Some(waiting) = waiting {
             // The caller may have stopped waiting in this moment.
-            let _ = waiting.send(answer.content);
+            let _ = waiting.send(answer.content.into_bytes());
         }
     }
 
@@ -358,7 +359,7 @@ impl State {
         {
             // Its caller no longer waits, so it need not be executed.
             if self.waiting.contains_key(&request.sequence) {
-                taken += request.content.len();
+                taken += request.content.len_bytes();
                 requests.push(request);
             }
         }
@@ -386,9 +387,9 @@ fn group(messages: Vec<(ShardId, Message)>) -> Vec<RaftMessages> {
     groups
 }
 
-fn encode(message: Message) -> Result<Bytes> {
+fn encode(message: Message) -> Result<Rope> {
     let bytes = raft_bytes(&message);
-    base::cbor::encode_with_capacity(&RaftMessage::try_from(message)?, bytes).map(Bytes::from)
+    encode_shared(&RaftMessage::try_from(message)?, bytes)
 }
 
 fn raft_bytes(message: &Message) -> usize {
@@ -508,7 +509,7 @@ mod tests {
             lane.send(ShardId(1), vec![append(1)], Urgency::By(soon));
             lane.send(ShardId(1), vec![append(1)], Urgency::Now);
             assert_eq!(frames.next().await.expect("a frame").raft.len(), 1);
-            assert!(lane.request(Bytes::new()).now_or_never().is_none());
+            assert!(lane.request(Rope::default()).now_or_never().is_none());
             assert!(frames.next().now_or_never().is_none());
             lane.send(ShardId(1), vec![append(1)], Urgency::By(soon));
             assert_eq!(frames.next().await.expect("a frame").raft.len(), 1);
@@ -519,21 +520,21 @@ mod tests {
     #[tokio::test]
     async fn a_closed_lane_fails_its_requests_and_abandoned_requests_are_not_sent() {
         let lane = Arc::new(lane(Arc::default()));
-        let mut first = Box::pin(lane.request(Bytes::new()));
+        let mut first = Box::pin(lane.request(Rope::default()));
         assert!(first.as_mut().now_or_never().is_none());
-        let mut second = Box::pin(lane.request(Bytes::new()));
+        let mut second = Box::pin(lane.request(Rope::default()));
         assert!(second.as_mut().now_or_never().is_none());
         drop(first);
         let mut frames = Box::pin(lane.clone().frames());
         assert!(frames.next().await.expect("a frame").hello.is_some());
         let frame = frames.next().await.expect("a frame");
         assert_eq!(frame.requests.iter().map(|request| request.sequence).collect::<Vec<_>>(), [2]);
-        let mut third = Box::pin(lane.request(Bytes::new()));
+        let mut third = Box::pin(lane.request(Rope::default()));
         assert!(third.as_mut().now_or_never().is_none());
         lane.close("over");
         assert_eq!(second.await, Err(PeerFailure::Lost("over".to_owned())));
         assert_eq!(third.await, Err(PeerFailure::Unreachable("over".to_owned())), "it was not sent");
-        assert_eq!(lane.request(Bytes::new()).await, Err(PeerFailure::Unreachable("over".to_owned())));
+        assert_eq!(lane.request(Rope::default()).await, Err(PeerFailure::Unreachable("over".to_owned())));
     }
 
     #[tokio::test]
@@ -542,10 +543,10 @@ mod tests {
         let mut frames = Box::pin(lane.clone().frames());
         assert!(frames.next().await.expect("a frame").hello.is_some());
         let (mut left, mut answered) =
-            (Box::pin(lane.request(Bytes::new())), Box::pin(lane.request(Bytes::new())));
+            (Box::pin(lane.request(Rope::default())), Box::pin(lane.request(Rope::default())));
         assert!(left.as_mut().now_or_never().is_none() && answered.as_mut().now_or_never().is_none());
         assert_eq!(frames.next().await.expect("a frame").requests.len(), 2);
-        lane.answer(Numbered { sequence: 2, content: Bytes::new() });
+        lane.answer(Numbered { sequence: 2, content: Rope::default() });
         drop((left, answered));
         assert_eq!(frames.next().await.expect("a frame").cancelled, [1]);
     }

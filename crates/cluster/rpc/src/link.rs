@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::cbor::{USUAL_BYTES, decode_shared, encode_shared};
 use base::limits::{
     PEER_FRAME_BYTES, PEER_MESSAGE_BYTES_MAX, PEER_REQUEST_BYTES_MAX, PEER_REQUEST_BYTES_MIN,
 };
 use base::{BootId, Code, Error, NodeId, ShardId, Timestamp};
-use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use raft::eraftpb::{Message, MessageType};
@@ -205,8 +205,8 @@ impl Link {
     /// Sends a request and waits for its reply.
     pub(crate) async fn call(&self, request: PeerRequest) -> Result<PeerReply, PeerFailure> {
         let refused = |error| PeerFailure::Refused { error, primary: None };
-        let request = base::cbor::encode(&request).map_err(refused)?;
-        let bytes = request.len();
+        let request = encode_shared(&request, USUAL_BYTES).map_err(refused)?;
+        let bytes = request.len_bytes();
         if bytes > SINGLE_BYTES_MAX {
             let message = format!("a request of {bytes} bytes exceeds the limit for messages between nodes");
             return Err(refused(Error::new(Code::BSON_OBJECT_TOO_LARGE, message)));
@@ -214,13 +214,13 @@ impl Link {
         let lane = self.connected().await?;
         let room = self.room.acquire_many(request_units(bytes)).await;
         let _room = room.map_err(|_| self.unreachable("the network has stopped"))?;
-        let answer = lane.request(Bytes::from(request)).await.map_err(|failure| match failure {
+        let answer = lane.request(request).await.map_err(|failure| match failure {
             PeerFailure::Unreachable(reason) => self.unreachable(&reason),
             PeerFailure::Lost(reason) => self.lost(&reason),
             refused => refused,
         })?;
         let damaged = |error| self.lost(&format!("its reply cannot be decoded: {error}"));
-        base::cbor::decode::<Result<PeerReply, PeerFailure>>(&answer).map_err(damaged)?
+        decode_shared::<Result<PeerReply, PeerFailure>>(&answer).map_err(damaged)?
     }
 
     async fn connected(&self) -> Result<Arc<Lane>, PeerFailure> {
@@ -328,7 +328,8 @@ impl Link {
     ) -> Result<Session, ConnectionFailure> {
         let destination = self.context.destination_through(relay, self.peer, &self.address);
         let relay = relay.filter(|_| destination.tunnel.is_some());
-        let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane(), relay, opened: Instant::now() };
+        let lanes =
+            Lanes { data: self.new_lane(), leadership: self.new_lane(), relay, opened: Instant::now() };
         let _closing = [&lanes.data, &lanes.leadership].map(|lane| CloseOnDrop(lane.clone()));
         // For each round trip. One limit for all of them would be too short for a far node, or too long after a partition.
         let round_trip = self.round_trip.get().max(round_trip_min);

@@ -3,9 +3,9 @@
 //!
 //! Always holds: the pieces of a frame follow each other, and only a program that knows pieces gets any.
 
+use base::cbor::{Rope, USUAL_BYTES, decode_shared, encode_shared};
 use base::limits::PEER_MESSAGE_BYTES_MAX;
 use base::versions::Feature;
-use bytes::Bytes;
 use futures::Stream;
 use tonic::Status;
 
@@ -23,17 +23,14 @@ pub(crate) fn are_known(hello: Option<&Hello>) -> bool {
 
 /// The frames that stand for one.
 pub(crate) fn split(frame: Frame, are_known: bool) -> impl Stream<Item = Frame> {
-    let (mut whole, mut parts) = (None, Vec::new());
-    if are_known && frame.contents().map(Bytes::len).sum::<usize>() > WHOLE_BYTES_MAX {
-        let large = frame.contents().filter(|content| content.len() >= PIECE_BYTES).collect();
-        let mut rope = Rope { large, parts: Vec::new(), tail: Vec::new() };
-        minicbor::encode(&frame, &mut rope).expect("a frame has only numbers and bytes");
-        parts = [rope.parts, vec![rope.tail.into()]].concat();
+    let (mut whole, mut encoded) = (None, Rope::default());
+    if are_known && frame.contents().map(Rope::len_bytes).sum::<usize>() > WHOLE_BYTES_MAX {
+        encoded = encode_shared(&frame, USUAL_BYTES).expect("a frame has only numbers and bytes");
     } else {
         whole = Some(frame);
     }
-    let mut rest: usize = parts.iter().map(Bytes::len).sum();
-    let contents = parts.into_iter().flat_map(|mut part| {
+    let mut rest = encoded.len_bytes();
+    let contents = encoded.into_parts().flat_map(|mut part| {
         std::iter::from_fn(move || (!part.is_empty()).then(|| part.split_to(part.len().min(PIECE_BYTES))))
     });
     let pieces = contents.map(move |content| {
@@ -41,25 +38,6 @@ pub(crate) fn split(frame: Frame, are_known: bool) -> impl Stream<Item = Frame> 
         Frame { piece: Some(Piece { rest: rest as u64, content }), ..Frame::default() }
     });
     futures::stream::iter(whole.into_iter().chain(pieces))
-}
-
-/// An encoding that shares the large contents of its frame.
-struct Rope<'f> {
-    large: Vec<&'f Bytes>,
-    parts: Vec<Bytes>,
-    tail: Vec<u8>,
-}
-
-impl minicbor::encode::Write for Rope<'_> {
-    type Error = std::convert::Infallible;
-
-    fn write_all(&mut self, bytes: &[u8]) -> Result<(), Self::Error> {
-        match self.large.iter().find(|large| std::ptr::eq(&large[..], bytes)) {
-            Some(large) => self.parts.extend([std::mem::take(&mut self.tail).into(), Bytes::clone(large)]),
-            None => self.tail.extend_from_slice(bytes),
-        }
-        Ok(())
-    }
 }
 
 /// The pieces that have arrived of a frame.
@@ -81,13 +59,14 @@ impl Joiner {
         }
         self.0.reserve_exact(more);
         self.0.extend_from_slice(&content);
-        let joined = (rest == 0).then(|| base::cbor::decode(&std::mem::take(&mut self.0)));
+        let joined = (rest == 0).then(|| decode_shared(&std::mem::take(&mut self.0).into()));
         joined.transpose().map_err(|error| Status::invalid_argument(error.message))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use futures::StreamExt;
 
     use super::*;
@@ -95,7 +74,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_frame_arrives_whole_in_small_pieces() {
-        let content = Bytes::from_iter((0..3 * WHOLE_BYTES_MAX).map(|at| (at % 251) as u8));
+        let content = Bytes::from_iter((0..3 * WHOLE_BYTES_MAX).map(|at| (at % 251) as u8)).into();
         let frame =
             Frame { answers: vec![Numbered { sequence: 7, content }], writes: Some(3), ..Frame::default() };
         assert_eq!(split(frame.clone(), false).count().await, 1);

@@ -2,7 +2,7 @@
 //!
 //! The encoding of a type is derived with `minicbor`, where the type is defined. All messages are encoded by [`encode`]
 //! and decoded by [`decode`]. Fields that need another encoding than the derived one name a module or a function of
-//! this module in their attribute.
+//! this module in their attribute. [`encode_shared`] and [`decode_shared`] do the same without copying large fields.
 //!
 //! Always holds: a decoded value is valid, because the `Decode` implementation of its type checks it. Untrusted bytes
 //! never cause a panic, deep recursion, or an allocation by a length that they claim.
@@ -20,28 +20,43 @@
 use std::convert::Infallible;
 
 use minicbor::data::Type;
+use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode};
 
+use self::sharing::{RopeWriter, with_owner};
 use crate::limits::PEER_MESSAGE_VALUES_MAX;
 use crate::{Error, Result};
 
+mod sharing;
 pub mod bytes;
+
+pub use self::sharing::{Rope, owned};
 
 /// The maximum of all counters. No counter reaches it in practice. It leaves room for additions without an overflow,
 /// and BSON can store it.
 pub const COUNTER_MAX: u64 = i64::MAX as u64;
 
+/// Most messages fit into so many bytes.
+pub const USUAL_BYTES: usize = 256;
+
 /// Encodes a value. Fails with `BadValue` on a document that BSON cannot encode.
 pub fn encode<T: Encode<()>>(value: &T) -> Result<Vec<u8>> {
-    encode_with_capacity(value, 256)
+    write(value, Vec::with_capacity(USUAL_BYTES))
 }
 
-/// Like [`encode`], if the caller can estimate the number of bytes.
-pub fn encode_with_capacity<T: Encode<()>>(value: &T, capacity: usize) -> Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(capacity);
-    let encoded = minicbor::encode(value, &mut bytes);
-    encoded.map_err(|error: minicbor::encode::Error<Infallible>| Error::bad_value(error.to_string()))?;
-    Ok(bytes)
+/// Like [`encode`], but the result shares the memory of large fields. `copied_bytes` estimates the size of all others.
+pub fn encode_shared<T: Encode<()>>(value: &T, copied_bytes: usize) -> Result<Rope> {
+    write(value, RopeWriter::with_capacity(copied_bytes)).map(RopeWriter::finish)
+}
+
+fn write<T: Encode<()>, W: Write<Error = Infallible>>(value: &T, mut writer: W) -> Result<W> {
+    minicbor::encode(value, &mut writer).map_err(|error| Error::bad_value(error.to_string()))?;
+    Ok(writer)
+}
+
+/// Like [`decode`], but large fields share the memory of the message.
+pub fn decode_shared<'b, T: Decode<'b, ()>>(message: &'b ::bytes::Bytes) -> Result<T> {
+    with_owner(message, || decode(message))
 }
 
 /// Decodes exactly one value. Fails with `FailedToParse`.
@@ -213,6 +228,33 @@ mod tests {
         };
         assert!(decode::<Vec<u8>>(&values(PEER_MESSAGE_VALUES_MAX - 1)).is_ok());
         assert!(decode::<Vec<u8>>(&values(PEER_MESSAGE_VALUES_MAX)).is_err());
+    }
+
+    #[derive(Debug, PartialEq, Encode, Decode)]
+    struct Fields(#[cbor(n(0), with = "bytes")] Vec<::bytes::Bytes>);
+
+    #[derive(Debug, PartialEq, Encode, Decode)]
+    struct Outer(#[cbor(n(0), with = "bytes")] Rope);
+
+    #[test]
+    fn large_fields_are_shared_through_nested_messages() {
+        let sizes = [0, 9, 8 << 20, 1 << 20].into_iter().chain([100_000; 20]);
+        let fields = Fields(sizes.zip(0..).map(|(bytes, byte)| vec![byte; bytes].into()).collect());
+        let inner = Outer(encode_shared(&fields, 0).expect("encodes"));
+        assert_eq!(inner.0.clone().into_bytes(), encode(&fields).expect("encodes"));
+        let outer = encode_shared(&inner, 0).expect("encodes");
+        assert!(outer.clone().into_parts().any(|part| part.as_ptr() == fields.0[2].as_ptr()));
+
+        let message = outer.into_bytes();
+        let inner = decode_shared::<Outer>(&message).expect("decodes").0.into_bytes();
+        let arrived: Fields = decode_shared(&inner).expect("decodes");
+        assert!(arrived == fields);
+        let is_shared = |at: &usize| message.as_ptr_range().contains(&arrived.0[*at].as_ptr());
+        assert_eq!(
+            Vec::from_iter((0..24).filter(is_shared)),
+            [2],
+            "the others would keep too much in memory"
+        );
     }
 
     #[test]

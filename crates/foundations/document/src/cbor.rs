@@ -4,6 +4,7 @@
 //! `base::Error`), alone or in lists, need the attribute `#[cbor(with = "document::cbor")]`. Always holds: received
 //! bytes are validated before they are used.
 
+use base::cbor::owned;
 use base::limits::PEER_NESTING_MAX;
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
@@ -42,7 +43,7 @@ pub fn decode<C, T: BsonField>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<T
 pub fn decode_stored<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<DocBuf, minicbor::decode::Error> {
     let bytes = decoder.bytes()?;
     validate(bytes).map_err(invalid)?;
-    Ok(DocBuf::from_validated(Bytes::copy_from_slice(bytes)))
+    Ok(DocBuf::from_validated(owned(bytes)))
 }
 
 pub(crate) fn invalid(error: Error) -> minicbor::decode::Error {
@@ -60,7 +61,7 @@ impl<C> Encode<C> for DocBuf {
         encoder: &mut Encoder<W>,
         _: &mut C,
     ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        encoder.bytes(self.bytes()).map(drop)
+        base::cbor::bytes::encode(self.bytes(), encoder, &mut ())
     }
 }
 
@@ -68,7 +69,7 @@ impl<'b, C> Decode<'b, C> for DocBuf {
     fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Result<DocBuf, minicbor::decode::Error> {
         let bytes = decoder.bytes()?;
         validate_nested(bytes, PEER_NESTING_MAX).map_err(invalid)?;
-        Ok(DocBuf::from_validated(Bytes::copy_from_slice(bytes)))
+        Ok(DocBuf::from_validated(owned(bytes)))
     }
 }
 

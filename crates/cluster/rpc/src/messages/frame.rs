@@ -3,6 +3,7 @@
 //! Always holds: each request, reply and Raft message is encoded separately within its frame. If a node does not
 //! understand one from a newer node, only that one fails, and not the connection.
 
+use base::cbor::Rope;
 use base::{BootId, ShardId, Timestamp};
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
@@ -55,14 +56,14 @@ pub(crate) struct Piece {
 
 impl Frame {
     /// Its messages, requests and replies.
-    pub(crate) fn contents(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn contents(&self) -> impl Iterator<Item = &Rope> {
         let numbered = self.requests.iter().chain(&self.answers).map(|each| &each.content);
         self.raft.iter().flat_map(|group| &group.messages).chain(numbered)
     }
 
     /// The length of its replies, with room for the fields around a large one.
     pub(crate) fn reserved_bytes(&self) -> usize {
-        self.answers.iter().map(|answer| answer.content.len()).sum::<usize>() / 64 * 65
+        self.answers.iter().map(|answer| answer.content.len_bytes()).sum::<usize>() / 64 * 65
     }
 }
 
@@ -75,7 +76,7 @@ pub(crate) struct Numbered {
     pub(crate) sequence: u64,
     /// An encoded `PeerRequest`, or an encoded `Result<PeerReply, PeerFailure>`.
     #[cbor(n(1), with = "base::cbor::bytes")]
-    pub(crate) content: Bytes,
+    pub(crate) content: Rope,
 }
 
 /// Messages of one shard's replica on the sending node, for one replica on the receiving node.
@@ -87,7 +88,7 @@ pub(crate) struct RaftMessages {
     pub(crate) shard: ShardId,
     /// Encoded `RaftMessage`s, in the order in which they were sent.
     #[cbor(n(1), with = "base::cbor::bytes")]
-    pub(crate) messages: Vec<Bytes>,
+    pub(crate) messages: Vec<Rope>,
 }
 
 /// Asks the other node whether it is alive.

@@ -57,7 +57,8 @@ fn all_messages_arrive_unchanged() {
 
 #[test]
 fn a_reply_that_cannot_be_encoded_becomes_an_error() {
-    let arrived: Answer = decode(&encode_answer(Ok(PeerReply::Status(doc! { "a\0b": 1 })))).expect("decodes");
+    let arrived: Answer =
+        decode(&encode_answer(Ok(PeerReply::Status(doc! { "a\0b": 1 }))).into_bytes()).expect("decodes");
     assert!(matches!(arrived, Err(PeerFailure::Refused { .. })), "{arrived:?}");
 }
 
@@ -76,7 +77,7 @@ fn a_reply_that_cannot_be_encoded_does_not_affect_other_operations() {
     let outcomes =
         [OperationReply::Count(1), OperationReply::Document(doc! { "a\0b": 1 }), OperationReply::Count(2)];
     let answer = Ok(PeerReply::Operations(outcomes.map(executed).into()));
-    let arrived: Answer = decode(&encode_answer(answer)).expect("decodes");
+    let arrived: Answer = decode(&encode_answer(answer).into_bytes()).expect("decodes");
     let Ok(PeerReply::Operations(arrived)) = arrived else { panic!("other answers") };
     assert!(matches!(arrived.as_slice(), [Ok(_), Err(PeerFailure::Refused { .. }), Ok(_)]), "{arrived:?}");
 }
@@ -194,7 +195,7 @@ fn names_are_checked_and_incomplete_messages_are_refused() {
 #[test]
 fn an_error_keeps_the_node_of_the_primary() {
     let refusal = PeerFailure::Refused { error: samples::error(), primary: Some(NodeId(3)) };
-    let arrived: Answer = decode(&encode_answer(Err(refusal.clone()))).expect("decodes");
+    let arrived: Answer = decode(&encode_answer(Err(refusal.clone())).into_bytes()).expect("decodes");
     assert_eq!(arrived.expect_err("refused"), refusal);
     let upsert = Found {
         tentative: None,

@@ -4,12 +4,14 @@ use bytes::Bytes;
 use minicbor::encode::Write;
 use minicbor::{Decoder, Encoder};
 
+use super::sharing::{Rope, owned, with_owner};
+
 /// A type that consists of [`Bytes`].
 pub trait BytesField: Sized {
     /// Encodes the field.
     fn write<W: Write>(&self, encoder: &mut Encoder<W>) -> Result<(), minicbor::encode::Error<W::Error>>;
 
-    /// Decodes the field. The bytes are copied, so that a short field does not keep a large message in memory.
+    /// Decodes the field. A short one is copied, so that it does not keep a large message in memory.
     fn read(decoder: &mut Decoder<'_>) -> Result<Self, minicbor::decode::Error>;
 }
 
@@ -29,13 +31,23 @@ pub fn decode<C, T: BytesField>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<
 
 impl BytesField for Bytes {
     fn write<W: Write>(&self, encoder: &mut Encoder<W>) -> Result<(), minicbor::encode::Error<W::Error>> {
-        encoder.bytes(self).map(drop)
+        with_owner(self, || encoder.bytes(self).map(drop))
     }
 
     fn read(decoder: &mut Decoder<'_>) -> Result<Bytes, minicbor::decode::Error> {
-        decoder
-            .bytes()
-            .map(|bytes| if bytes.is_empty() { Bytes::new() } else { Bytes::copy_from_slice(bytes) })
+        decoder.bytes().map(owned)
+    }
+}
+
+impl BytesField for Rope {
+    fn write<W: Write>(&self, encoder: &mut Encoder<W>) -> Result<(), minicbor::encode::Error<W::Error>> {
+        let writer = encoder.bytes_len(self.len_bytes() as u64)?.writer_mut();
+        let written = self.parts().try_for_each(|part| with_owner(part, || writer.write_all(part)));
+        written.map_err(minicbor::encode::Error::write)
+    }
+
+    fn read(decoder: &mut Decoder<'_>) -> Result<Rope, minicbor::decode::Error> {
+        Bytes::read(decoder).map(Rope::from)
     }
 }
 

@@ -56,8 +56,8 @@ pub(in crate::tests) fn raft_messages() -> Vec<RaftMessage> {
 }
 
 pub(in crate::tests) fn frames() -> Vec<Frame> {
-    let numbered = |sequence| Numbered { sequence, content: Bytes::from_static(b"content") };
-    let raft = RaftMessages { shard: ShardId(3), messages: vec![Bytes::from_static(b"message"); 2] };
+    let numbered = |sequence| Numbered { sequence, content: Bytes::from_static(b"content").into() };
+    let raft = RaftMessages { shard: ShardId(3), messages: vec![Bytes::from_static(b"message").into(); 2] };
     let clock = clock();
     vec![
         Frame { hello: Some(hello()), clock, ..Frame::default() },
