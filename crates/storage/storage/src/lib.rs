@@ -67,7 +67,7 @@ pub use pacer::{CompactionPacer, PacedCompaction};
 pub use progress::Progress;
 pub use store::{
     BlockScan, CompactionDone, Compressor, Compressors, ExportedBlock, ImportedBlock, KEY_BYTES_MAX,
-    KeyspaceName, Scan, Store, View,
+    KeyspaceName, LARGE_VALUE_BYTES, Scan, Store, View,
 };
 pub use store_options::{StoreOptions, StoreStatistics};
 pub use temporary::TemporaryFiles;

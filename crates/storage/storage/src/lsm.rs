@@ -75,7 +75,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use base::LogIndex;
+use base::{Generation, LogIndex, ReplicaId};
 use parking_lot::{Mutex, RwLock};
 
 pub use self::erase::TableErasure;
@@ -435,7 +435,15 @@ impl Store for LsmStore {
     }
 
     fn largest_value(&self, shard: base::ShardId) -> usize {
-        self.shared.activity.large_values.largest(shard)
+        if self.shared.activity.largest_value.get() == 0 {
+            return 0;
+        }
+        let (keyspaces, first) = (
+            self.shared.keyspaces.read(),
+            KeyspaceName { shard, replica: ReplicaId(0), generation: Generation(0) },
+        );
+        let own = keyspaces.range(first..).take_while(|(name, _)| name.shard == shard);
+        own.map(|(_, keyspace)| keyspace.largest_value.get()).max().unwrap_or(0)
     }
 
     fn lend_cache(&self, bytes: u64) {

@@ -10,6 +10,9 @@ use bytes::Bytes;
 
 use crate::{Cursor, Direction, Fault, KeyRange, KvBatch, KvOp, Pair, Purpose, Result};
 
+/// The size from which [`Store::largest_value`] notes a value.
+pub const LARGE_VALUE_BYTES: usize = 1 << 20;
+
 /// The name of one replica's keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyspaceName {
@@ -205,7 +208,8 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// The size of the largest value of a shard that was written or read since the store was opened. 0 if all were small.
+    /// About the size of the largest value that a shard still has, of those that were written or read since the store was opened. 0 if all
+    /// are small.
     fn largest_value(&self, _shard: ShardId) -> usize {
         0
     }

@@ -85,6 +85,11 @@ impl Block {
         Some(Block { bytes, offsets, count })
     }
 
+    /// A block that only owns some bytes.
+    pub(super) fn without_entries(bytes: Bytes) -> Block {
+        Block { bytes, offsets: 0, count: 0 }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.count
     }

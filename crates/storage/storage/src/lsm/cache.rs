@@ -2,8 +2,12 @@
 //!
 //! Every lookup needs the filter and the index of a table, its *metadata*, and a miss of them reads ten times as much as one of data. So
 //! metadata has a cache of its own, from which no data evicts it. Data gets the capacity that metadata does not need, and at least a quarter.
+//!
+//! The block of a large value seldom fits the cache. Its readers still share one copy, for as long as any of them has it.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,6 +16,7 @@ use quick_cache::{OptionsBuilder, Weighter};
 
 use super::block::{self, BlockAddress};
 use crate::allocator::{allocated_bytes, purge};
+use crate::store::LARGE_VALUE_BYTES;
 
 /// Memory of a cached block besides its bytes.
 const CACHED_BLOCK_BYTES: u64 = 128;
@@ -36,6 +41,19 @@ pub(super) struct BlockCache {
     data: Blocks,
     metadata: Blocks,
     division: Mutex<Division>,
+    /// The large blocks that readers may still have.
+    in_use: Mutex<BTreeMap<BlockAddress, Weak<Bytes>>>,
+    /// Without large blocks, a miss takes no lock.
+    has_large: AtomicBool,
+}
+
+/// One reader's reference to a large block.
+struct SharedBlock(Arc<Bytes>);
+
+impl AsRef<[u8]> for SharedBlock {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 struct Division {
@@ -73,6 +91,8 @@ impl BlockCache {
             data: blocks(capacity),
             metadata: blocks(metadata_bytes_max(capacity)),
             division: Mutex::new(Division { capacity, owned: capacity, limit: u64::MAX, reserved: 0 }),
+            in_use: Mutex::default(),
+            has_large: false.into(),
         }
     }
 
@@ -81,6 +101,28 @@ impl BlockCache {
     pub(super) fn get(&self, content: Content, place: BlockAddress, is_use: bool) -> Option<Bytes> {
         let blocks = if content == Content::Data { &self.data } else { &self.metadata };
         if is_use { blocks.get(&place) } else { blocks.peek(&place) }
+    }
+
+    /// A large block that another reader has.
+    pub(super) fn get_in_use(&self, place: BlockAddress) -> Option<Bytes> {
+        if !self.has_large.load(Ordering::Relaxed) {
+            return None;
+        }
+        let block = self.in_use.lock().get(&place)?.upgrade()?;
+        Some(Bytes::from_owner(SharedBlock(block)))
+    }
+
+    /// Offers a block that was just read to other readers, if it is large. Returns the copy to use.
+    pub(super) fn share(&self, place: BlockAddress, block: Bytes) -> Bytes {
+        if block.len() < LARGE_VALUE_BYTES {
+            return block;
+        }
+        let mut in_use = self.in_use.lock();
+        in_use.retain(|_, block| block.strong_count() > 0);
+        let shared = in_use.get(&place).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(block.clone()));
+        in_use.insert(place, Arc::downgrade(&shared));
+        self.has_large.store(true, Ordering::Relaxed);
+        Bytes::from_owner(SharedBlock(shared))
     }
 
     pub(super) fn insert(&self, content: Content, place: BlockAddress, block: Bytes) {

@@ -221,8 +221,12 @@ impl TableFile {
         {
             return Ok(plain.clone());
         }
+        let (cache, place) = (&self.files.cache, self.place(extent.offset));
+        if let Some(plain) = cache.get_in_use(place) {
+            return Ok(plain);
+        }
         let block = MissedBlock { file: self.clone(), content, extent, keep };
-        misses::read(BlockId(self.number.0, extent.offset), block, || {
+        let plain = misses::read(BlockId(self.number.0, extent.offset), block, || {
             // Opening a file may wait for the disk too.
             let file = self.files.descriptors.get(&self.number)?;
             if !extent.is_large() {
@@ -232,7 +236,8 @@ impl TableFile {
             }
             let mut stored = self.buffer(extent).ok()?;
             file.read_cached_at(&mut stored, extent.offset).then(|| self.restore(stored, extent))
-        })
+        });
+        Ok(cache.share(place, plain?))
     }
 
     pub(super) fn descriptor(&self) -> Result<Arc<dyn OpenFile>> {

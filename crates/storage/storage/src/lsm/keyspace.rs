@@ -16,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::gaps::{Gap, Gaps};
 use super::ingest::Ingestion;
+use super::large_values::SizeMark;
 use super::memtable::{Memtable, Sequence};
 use super::reclaim::{Epoch, Reclaimer};
 use super::run::TableRun;
@@ -45,6 +46,7 @@ pub(super) struct Keyspace {
     /// The tombstones of tables that reads have stepped over since a compaction for them was last looked for in vain.
     pub(super) skipped: AtomicU64,
     pub(super) throttle: Mutex<Throttle>,
+    pub(super) largest_value: SizeMark,
     damage: Mutex<Option<Fault>>,
     /// They change only while `writing` is locked.
     gaps: RwLock<Gaps>,
@@ -101,6 +103,11 @@ pub(super) struct Sealed {
 }
 
 impl Version {
+    fn largest_value(&self) -> usize {
+        let tables = self.layers.iter().flat_map(TableRun::tables).map(|table| table.largest_value.get());
+        tables.chain(self.memtables.iter().map(|memtable| memtable.largest_value.get())).max().unwrap_or(0)
+    }
+
     pub(super) fn table_bytes(&self) -> u64 {
         self.runs.iter().map(TableRun::bytes).sum()
     }
@@ -131,6 +138,7 @@ impl Keyspace {
             upkeep: Mutex::default(),
             skipped: 0.into(),
             throttle: Mutex::default(),
+            largest_value: SizeMark::default(),
             damage: Mutex::new(None),
             gaps: RwLock::default(),
             reclaimer: Mutex::default(),
@@ -158,7 +166,8 @@ impl Keyspace {
     /// Notes the size of a value that is written or read.
     #[inline]
     pub(super) fn note_size(&self, bytes: usize) {
-        self.activity.large_values.note(self.name.shard, bytes);
+        self.largest_value.note(bytes);
+        self.activity.largest_value.note(bytes);
     }
 
     /// Inserts a batch, and then shows it to new views. Returns the memory that it takes, and the memory that it frees. The caller
@@ -179,15 +188,13 @@ impl Keyspace {
             });
         }
         bytes += version.memtables[0].insert(batch, sequence, &mut replaced);
-        for op in &batch.ops {
-            if let crate::KvOp::Put { value, .. } = op {
-                self.note_size(value.len());
-            }
-        }
+        let largest = batch.ops.iter().map(|op| op.value().map_or(0, Bytes::len)).max().unwrap_or(0);
+        version.memtables[0].largest_value.note(largest);
         self.gaps.write().cut(batch);
         self.is_dirty.store(true, Ordering::Release);
         let mut current = self.current.write();
         (current.sequence, current.applied) = (sequence, applied);
+        self.note_size(largest);
         if !deleted.is_empty() {
             let version = Arc::make_mut(&mut current.version);
             version.layers = runs::without(&version.layers, &deleted);
@@ -288,6 +295,9 @@ impl Keyspace {
         let mut current = self.current.write();
         let mut version = Version::clone(&current.version);
         change(&mut version);
+        let largest = version.largest_value();
+        self.largest_value.set(largest);
+        self.activity.largest_value.note(largest);
         let earlier = std::mem::replace(&mut current.version, Arc::new(version));
         drop(current);
         // This may free a memtable and remove files, for which no reader should wait.

@@ -1,35 +1,29 @@
-//! Remembers which shards have large values, because an operation on one of them can take much memory.
+//! Notes where the store has large values, because an operation on one of them can take much memory.
 //!
-//! Invariant: it knows what was written or read since the store was opened. Without large values, it takes no lock.
+//! Each memtable and each table has a mark, and a keyspace has the highest mark of its current ones. So the mark of a keyspace ends when
+//! compactions have removed its large values. No file has marks: a table from before the start gets its mark when the value is read.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use base::ShardId;
-use parking_lot::RwLock;
+use crate::store::LARGE_VALUE_BYTES;
 
-/// Smaller values are not noted.
-const LARGE_BYTES: usize = 1 << 20;
-
+/// The size of the largest value, or 0 if all are small.
 #[derive(Default)]
-pub(super) struct LargeValues {
-    has_any: AtomicBool,
-    largest: RwLock<BTreeMap<ShardId, usize>>,
-}
+pub(super) struct SizeMark(AtomicUsize);
 
-impl LargeValues {
+impl SizeMark {
     #[inline]
-    pub(super) fn note(&self, shard: ShardId, bytes: usize) {
-        if bytes >= LARGE_BYTES && bytes > self.largest(shard) {
-            self.largest.write().entry(shard).and_modify(|known| *known = bytes.max(*known)).or_insert(bytes);
-            self.has_any.store(true, Ordering::Release);
+    pub(super) fn note(&self, bytes: usize) {
+        if bytes >= LARGE_VALUE_BYTES {
+            self.0.fetch_max(bytes, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn largest(&self, shard: ShardId) -> usize {
-        match self.has_any.load(Ordering::Acquire) {
-            true => self.largest.read().get(&shard).copied().unwrap_or(0),
-            false => 0,
-        }
+    pub(super) fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set(&self, bytes: usize) {
+        self.0.store(bytes, Ordering::Relaxed);
     }
 }

@@ -21,6 +21,7 @@ use parking_lot::RwLock;
 use self::packed::{ChainEntry, Packed, Piece};
 use self::spilled::Spilled;
 use super::block::Entry;
+use super::large_values::SizeMark;
 use super::run::TableRun;
 use super::signal::Activity;
 use crate::kv::{KeyHead, key_after};
@@ -49,6 +50,7 @@ impl Sequence {
 pub(super) struct Memtable {
     keys: RwLock<Keys>,
     bytes: AtomicU64,
+    pub(super) largest_value: SizeMark,
     /// Where it is counted, once only views keep it.
     pinned_in: OnceLock<Arc<Activity>>,
     /// Set before `keys` is emptied.

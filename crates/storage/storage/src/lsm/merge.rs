@@ -14,6 +14,9 @@ use super::run_cursor::RunCursor;
 use super::table::Table;
 use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
+/// The large blocks that a merge keeps for later entries, unless one is larger. Further ones are read a second time.
+const WAITING_BYTES_MAX: usize = 16 << 20;
+
 /// The entries of several sources in a range, tombstones included. It must not be used after a fault.
 pub(super) struct Merge {
     range: KeyRange,
@@ -36,6 +39,14 @@ enum Source {
 }
 
 impl Source {
+    #[inline]
+    fn large_bytes(&self) -> usize {
+        match self {
+            Source::Memtable(_) => 0,
+            Source::Run(cursor) => cursor.large_bytes(),
+        }
+    }
+
     #[inline]
     fn advance(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
         match self {
@@ -127,23 +138,61 @@ impl Merge {
     /// Steps to the next entry. Returns false at the end.
     #[inline]
     pub(super) fn advance(&mut self) -> Result<bool> {
-        if let Some(source) = self.current.take()
-            && self.sources[source].advance(&self.range, self.direction)?
-        {
+        if let Some(source) = self.current.take() {
+            let has_entry = self.sources[source].advance(&self.range, self.direction)?;
             // One source usually has many keys in a row.
-            if self.heads.last().is_none_or(|other| self.order(source, *other).is_lt()) {
+            if has_entry && self.heads.last().is_none_or(|other| self.order(source, *other).is_lt()) {
                 self.current = Some(source);
                 return Ok(true);
             }
-            self.add_head(source);
+            self.set_aside(source, has_entry);
         }
         while let Some(source) = self.unread.pop() {
-            if self.sources[source].advance(&self.range, self.direction)? {
-                self.add_head(source);
-            }
+            let has_entry = self.sources[source].advance(&self.range, self.direction)?;
+            self.set_aside(source, has_entry);
         }
         self.current = self.heads.pop();
+        if let Some(Source::Run(cursor)) = self.current.map(|source| &mut self.sources[source]) {
+            cursor.restore()?;
+        }
         Ok(self.current.is_some())
+    }
+
+    /// Takes a source that has stepped to its next entry, or to its end.
+    #[inline]
+    fn set_aside(&mut self, source: usize, has_entry: bool) {
+        if has_entry {
+            self.add_head(source);
+        }
+        if self.sources[source].large_bytes() > 0 {
+            self.release_large_blocks();
+        }
+    }
+
+    /// Keeps the large blocks of only the next entries. With one for each run, a merge could take more memory than its node has.
+    #[cold]
+    fn release_large_blocks(&mut self) {
+        let (mut kept, mut bytes) = (SmallVec::<[usize; 8]>::new(), 0);
+        for &source in self.heads.iter().rev() {
+            let more = self.sources[source].large_bytes();
+            if bytes == 0 || bytes + more <= WAITING_BYTES_MAX {
+                kept.push(source);
+                bytes += more;
+            }
+        }
+        for (position, source) in self.sources.iter_mut().enumerate() {
+            if let Source::Run(cursor) = source
+                && !kept.contains(&position)
+            {
+                cursor.release();
+            }
+        }
+    }
+
+    /// The size of the large blocks that it has in memory.
+    #[cfg(test)]
+    pub(super) fn large_bytes(&self) -> usize {
+        self.sources.iter().map(Source::large_bytes).sum()
     }
 
     /// The current entry, unless it is a tombstone.

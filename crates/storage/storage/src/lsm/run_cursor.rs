@@ -10,6 +10,7 @@ use super::read_buffers::ReadBuffers;
 use super::run::TableRun;
 use super::table::Table;
 use crate::cursor::{WARMED_VALUE_BYTES_MAX, warm};
+use crate::store::LARGE_VALUE_BYTES;
 use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
 /// The range and the direction are those of its caller, and stay the same until [`RunCursor::restart`].
@@ -33,6 +34,8 @@ pub(super) struct RunCursor {
     value: Option<Range<usize>>,
     /// The entries of the block that [`RunCursor::look_ahead`] has returned last.
     seen_ahead: Range<usize>,
+    /// Whether `block` has only the current key, in place of a large block.
+    is_released: bool,
 }
 
 /// Which block has the entries after those that are left.
@@ -58,6 +61,7 @@ impl RunCursor {
             key: 0..0,
             value: None,
             seen_ahead: 0..0,
+            is_released: false,
         }
     }
 
@@ -81,6 +85,35 @@ impl RunCursor {
                 return Ok(false);
             }
         }
+    }
+
+    /// The size of its block, if that has only one large value.
+    #[inline]
+    pub(super) fn large_bytes(&self) -> usize {
+        let bytes = self.block.bytes().len();
+        if bytes >= LARGE_VALUE_BYTES && self.block.len() == 1 { bytes } else { 0 }
+    }
+
+    /// Frees a large block. The current entry has only its key until [`RunCursor::restore`].
+    pub(super) fn release(&mut self) {
+        if self.large_bytes() > 0 {
+            let key = Bytes::copy_from_slice(self.block.key(0).unwrap_or_default());
+            (self.key, self.value) = (0..key.len(), None);
+            (self.block, self.is_released) = (Block::without_entries(key), true);
+        }
+    }
+
+    /// Reads the block of the current entry again, if it was released.
+    #[inline]
+    pub(super) fn restore(&mut self) -> Result<()> {
+        if self.is_released
+            && let Some((table, position)) = self.table().zip(self.position)
+        {
+            let block = table.data(&self.index, position, self.keep)?;
+            (self.key, self.value) = block.ranges(0).ok_or_else(|| table.file.damage(table.facts.start))?;
+            (self.block, self.is_released) = (block, false);
+        }
+        Ok(())
     }
 
     #[inline]
@@ -213,12 +246,14 @@ impl RunCursor {
         else {
             return Ok(false);
         };
-        if self.position != Some(position) {
+        if self.position != Some(position) || self.is_released {
+            // Two large blocks need not be in memory together.
+            (self.block, self.is_released) = (Block::default(), true);
             self.block = match &mut self.ahead {
                 Some(ahead) if reach == Reach::Next => ahead.block(table, &self.index, position)?,
                 _ => table.data(&self.index, position, self.keep)?,
             };
-            (self.position, self.seen_ahead) = (Some(position), 0..0);
+            (self.position, self.seen_ahead, self.is_released) = (Some(position), 0..0, false);
         }
         // A scan that has left one block will probably read all of the next.
         if reach == Reach::Next && self.block.bytes().len() <= 2 * WARMED_VALUE_BYTES_MAX * self.block.len() {

@@ -13,7 +13,8 @@ pub(super) struct Activity {
     /// The bytes of the memtables that only views keep.
     pub(super) pinned_bytes: AtomicU64,
     pub(super) tombstones_skipped: AtomicU64,
-    pub(super) large_values: super::large_values::LargeValues,
+    /// Of all keyspaces since the start. A store without large values need not look for the mark of a shard.
+    pub(super) largest_value: super::large_values::SizeMark,
 }
 
 /// Wakes threads.

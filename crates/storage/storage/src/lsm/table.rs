@@ -16,6 +16,7 @@ use super::block::Block;
 use super::cache::Content;
 use super::file::{Extent, FileNumber, TableFile};
 use super::filter::{self, KeyHash};
+use super::large_values::SizeMark;
 use crate::{KeyRange, Result};
 
 /// A file with less unused space than this is not worth a job.
@@ -47,6 +48,7 @@ pub(super) struct Table {
     pub(super) is_cut: AtomicBool,
     /// How often reads have stepped over one of its tombstones.
     pub(super) skipped: AtomicU64,
+    pub(super) largest_value: SizeMark,
     /// If it has holes: its index without the blocks that lie within one.
     index_around_holes: OnceLock<Block>,
     /// Set by a lookup if it has one block and no holes. Later lookups need no index.
@@ -72,6 +74,7 @@ impl Table {
             is_busy: false.into(),
             is_cut: false.into(),
             skipped: 0.into(),
+            largest_value: SizeMark::default(),
             index_around_holes: OnceLock::new(),
             only_block: OnceLock::new(),
         })
@@ -84,7 +87,8 @@ impl Table {
         }
         let mut facts = self.facts.clone();
         facts.holes.push(range.clone());
-        (!self.is_within(range)).then(|| Table::new(facts, self.file.clone()))
+        let rest = (!self.is_within(range)).then(|| Table::new(facts, self.file.clone()));
+        rest.inspect(|rest| rest.largest_value.note(self.largest_value.get()))
     }
 
     /// The first bytes of its keys.
@@ -199,7 +203,10 @@ impl Table {
     #[inline]
     pub(super) fn block(&self, extent: Extent, keep: bool) -> Result<Block> {
         let content = if extent == self.facts.index { Content::Metadata } else { Content::Data };
-        Block::new(self.file.read(content, extent, keep)?).ok_or_else(|| self.file.damage(extent.offset))
+        let bytes = self.file.read(content, extent, keep)?;
+        // A large value has a block of its own.
+        self.largest_value.note(bytes.len());
+        Block::new(bytes).ok_or_else(|| self.file.damage(extent.offset))
     }
 
     #[inline]

@@ -1,6 +1,6 @@
 //! Tests of what the engine shares and keeps, which its interface does not show.
 
-use base::{Generation, ReplicaId, ShardId};
+use base::ShardId;
 
 use super::*;
 use crate::memory_file_system::MemoryFileSystem;
@@ -320,5 +320,68 @@ fn hot_data_evicts_no_filter_or_index_and_the_cache_keeps_its_size() -> Result<(
     drop((view, keyspace));
     store.drop_keyspace(NAME).and_then(|()| store.flush())?;
     assert_eq!(cached(), 0);
+    Ok(())
+}
+
+/// Writes values of this size to a run of their own.
+fn flush_large(store: &LsmStore, numbers: &[usize], bytes: usize, byte: u8) -> Result<()> {
+    let mut batch = KvBatch::default();
+    numbers.iter().for_each(|number| batch.put(key(*number), vec![byte; bytes]));
+    store.apply(NAME, &batch, store.applied_index(NAME)?.next())?;
+    store.flush()
+}
+
+#[test]
+fn a_merge_does_not_keep_a_large_block_of_each_run() -> Result<()> {
+    const BYTES: usize = 9 << 20;
+    let (store, keyspace) = open(&StoreOptions { memtable_bytes_max: 1 << 30, ..options(4_096, 1 << 20) })?;
+    for run in 0..4 {
+        flush_large(&store, &[run, 9], BYTES, run as u8)?;
+    }
+    let layers = keyspace.version().layers.clone();
+    assert_eq!(layers.len(), 4);
+    let mut merge = merge::Merge::new(&[], &layers, memtable::Sequence::ALL, false);
+    for direction in [Direction::Forward, Direction::Reverse] {
+        merge.seek(KeyRange::prefix("d"), direction);
+        let mut found = Vec::new();
+        while merge.advance()? {
+            assert!(merge.large_bytes() < 3 * BYTES);
+            found.extend(merge.pair().map(|pair| (pair.key.to_vec(), pair.value.len(), pair.value[0])));
+        }
+        if direction == Direction::Reverse {
+            found.reverse();
+        }
+        let expected = [(0, 0), (1, 1), (2, 2), (3, 3), (9, 3)];
+        assert_eq!(found, expected.map(|(number, byte)| (key(number).into_bytes(), BYTES, byte)));
+        assert_eq!(merge.large_bytes(), 0);
+    }
+    Ok(())
+}
+
+#[test]
+fn the_readers_of_a_large_value_share_it_without_the_cache() -> Result<()> {
+    let (store, _) = open(&StoreOptions { cache_bytes: 1 << 20, ..options(4_096, 1 << 20) })?;
+    flush_large(&store, &[1], 2 << 20, 7)?;
+    let get = || Ok::<_, Fault>(store.view(NAME)?.get(key(1).as_bytes())?.expect("it was written"));
+    let (first, second) = (get()?, get()?);
+    assert_eq!(first.as_ptr(), second.as_ptr());
+    drop((first, second));
+    assert!(get()? == vec![7; 2 << 20]);
+    Ok(())
+}
+
+#[test]
+fn the_mark_of_a_shard_ends_with_its_large_values() -> Result<()> {
+    let (store, _) = open(&options(4_096, 1 << 20))?;
+    let mebibytes = |shard| store.largest_value(shard) >> 20;
+    flush_large(&store, &[1], 3 << 20, 0)?;
+    flush_large(&store, &[2], 2 << 20, 0)?;
+    assert_eq!([1, 2, 3].map(ShardId).map(mebibytes), [0, 3, 0]);
+    for (number, left) in [(1, 2), (2, 0)] {
+        flush(&store, [number])?;
+        store.compact(NAME, Box::new(drop));
+        while store.step()? {}
+        assert_eq!(mebibytes(NAME.shard), left);
+    }
     Ok(())
 }

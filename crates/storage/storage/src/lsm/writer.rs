@@ -56,6 +56,7 @@ pub(super) struct TableWriter {
     unindexed: Option<Extent>,
     hashes: Vec<KeyHash>,
     tombstones: u64,
+    largest_block_bytes: usize,
     first: Bytes,
     last: Vec<u8>,
     /// How many blocks are not compressed from now on, and how many after the next one that does not shrink.
@@ -187,6 +188,7 @@ impl TableWriter {
             unindexed: None,
             hashes: Vec::new(),
             tombstones: 0,
+            largest_block_bytes: 0,
             // A slice would keep the whole block or Raft entry in memory for as long as the table exists.
             first: Bytes::copy_from_slice(first),
             last: Vec::new(),
@@ -246,6 +248,7 @@ impl TableWriter {
             last = key;
         }
         self.last = last.to_vec();
+        self.largest_block_bytes = self.largest_block_bytes.max(block.bytes().len());
         self.unindexed = Some(out.append_packed(packed)?);
         Ok(())
     }
@@ -281,12 +284,15 @@ impl TableWriter {
             last: Bytes::copy_from_slice(&self.last),
             holes: Vec::new(),
         };
-        Ok(Table::new(facts, out.table_file.clone()))
+        let table = Table::new(facts, out.table_file.clone());
+        table.largest_value.note(self.largest_block_bytes);
+        Ok(table)
     }
 
     fn end_block(&mut self, out: &mut FileWriter) -> Result<()> {
         if self.block.size_bytes() > 0 {
             let (plain_bytes, tries) = (self.block.size_bytes(), self.untried == 0);
+            self.largest_block_bytes = self.largest_block_bytes.max(plain_bytes);
             let extent = self.block.finish(|plain| out.append(plain, tries))?;
             // A try takes as long as everything else that a flush or a compaction does with the block.
             (self.untried, self.untried_next) = match tries {
