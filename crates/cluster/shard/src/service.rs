@@ -12,6 +12,7 @@ use cluster::command::{
 use cluster::context::connection;
 use cluster::context::offload::{self, Offload};
 use cluster::context::read_time::{Cutoff, ReadAt};
+use cluster::large_documents::Work;
 use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
 use cluster::replicas::{check_fresh, not_here, refused};
 use cluster::resolve::ShardRef;
@@ -91,11 +92,9 @@ impl ShardService {
         Box::pin(async move {
             let is_write = !operation.statements().is_empty()
                 || matches!(operation, Operation::Joint(_)) && !operation.is_query();
-            let _room = self
-                .cluster
-                .large_documents
-                .admit(cx, admitted_shards(shard_ref, &operation), is_write)
-                .await?;
+            let work = if is_write { Work::Write(operation.statements()) } else { Work::Read };
+            let _room =
+                self.cluster.large_documents.admit(cx, admitted_shards(shard_ref, &operation), work).await?;
             match (self.dispatch(cx, shard_ref, found, operation).await, shard_ref) {
                 (Err(error), Some(shard_ref)) if error.code == Code::INDEX_NOT_FOUND => {
                     Err(self.cluster.names.confirm_missing_index(&shard_ref.record, error).boxed().await)
@@ -113,7 +112,7 @@ impl ShardService {
         command: &'a ScanCommand,
     ) -> BoxFuture<'a, Result<ScanReply>> {
         Box::pin(async move {
-            let _room = self.cluster.large_documents.admit(cx, [shard.shard], false).await?;
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard], Work::Read).await?;
             self.reader.scan_here(cx, Some(shard), command).await
         })
     }
@@ -126,7 +125,11 @@ impl ShardService {
         command: &'a WriteCommand,
     ) -> BoxFuture<'a, Result<WriteReply>> {
         Box::pin(async move {
-            let _room = self.cluster.large_documents.admit(cx, [shard.shard], true).await?;
+            let _room = self
+                .cluster
+                .large_documents
+                .admit(cx, [shard.shard], Work::Write(&command.statements))
+                .await?;
             self.writer.write_here(cx, Some(shard), None, command).await
         })
     }
@@ -139,7 +142,8 @@ impl ShardService {
         command: &'a FindAndModifyCommand,
     ) -> BoxFuture<'a, Result<FindAndModifyReply>> {
         Box::pin(async move {
-            let _room = self.cluster.large_documents.admit(cx, [shard.shard], true).await?;
+            let work = Work::Write(std::slice::from_ref(&command.statement));
+            let _room = self.cluster.large_documents.admit(cx, [shard.shard], work).await?;
             self.writer.find_and_modify_here(cx, Some(shard), None, command).await
         })
     }
@@ -202,6 +206,7 @@ impl ShardService {
                 OperationReply::Reconciled
             }
             Operation::Transaction(step) => {
+                let _room = self.cluster.large_documents.announce_write(existing()?.shard);
                 match self.participant.end_transaction_here(cx, existing()?, step).boxed().await? {
                     Some(decision) => OperationReply::Decided(decision),
                     None => OperationReply::Reconciled,

@@ -1,7 +1,8 @@
 //! Admits operations to shards with large documents by the memory that the process has left (`docs/decisions/021-memory-budget.md`).
 //!
 //! A small request can read, change and copy such a document, and its size is known only when it is in memory. So each operation on such
-//! a shard claims room for the largest one. A claim ends with its operation, or when the measurement must have caught up with it.
+//! a shard claims room for the largest one. A claim counts until its operation ends, or the measurement must have caught up with it.
+//! Only an operation that is alone may use the last room.
 //!
 //! Always holds: operations are admitted in their order. Those on other shards never wait, and neither does any while memory is plentiful.
 
@@ -13,10 +14,12 @@ use std::time::Duration;
 use base::{Code, Error, MemoryBudget, Result, ShardId};
 use futures::FutureExt;
 use parking_lot::Mutex;
+use storage::LARGE_VALUE_BYTES;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::options::RouterOptions;
+use crate::command::{UpdateSpec, WriteStatement};
 use crate::{Host, OperationContext};
 
 /// So many copies of a document are in memory while it is read: stored, decompressed, in the reply, and in a message.
@@ -34,6 +37,15 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 pub struct LargeDocuments {
     host: Arc<Host>,
     room: Room,
+}
+
+/// What an operation does on its shards.
+#[derive(Clone, Copy)]
+pub enum Work<'a> {
+    /// It changes nothing.
+    Read,
+    /// A write, with its statements if they may bring new documents.
+    Write(&'a [WriteStatement]),
 }
 
 /// Ends the claim of an operation when it is dropped.
@@ -60,6 +72,21 @@ struct Claims {
     open: VecDeque<(u64, Instant, usize)>,
 }
 
+impl Work<'_> {
+    /// Its claim on shards whose largest value has this size.
+    fn bytes(self, stored_bytes: usize) -> usize {
+        let Work::Write(statements) = self else { return stored_bytes * READ_COPIES };
+        let brought = statements.iter().map(|statement| match statement {
+            WriteStatement::Insert(document) => document.bytes().len(),
+            WriteStatement::Update(update) if let UpdateSpec::Document(change) = &update.update => {
+                change.bytes().len()
+            }
+            _ => 0,
+        });
+        brought.filter(|bytes| *bytes >= LARGE_VALUE_BYTES).fold(stored_bytes, usize::max) * WRITE_COPIES
+    }
+}
+
 impl LargeDocuments {
     pub(super) fn new(options: &RouterOptions) -> LargeDocuments {
         LargeDocuments {
@@ -74,24 +101,33 @@ impl LargeDocuments {
         &self,
         cx: &OperationContext,
         shards: impl IntoIterator<Item = ShardId>,
-        is_write: bool,
+        work: Work<'_>,
     ) -> Result<Option<Claim<'_>>> {
         let largest = shards.into_iter().map(|shard| self.host.store().largest_value(shard)).max();
-        let Some(largest) = largest.filter(|bytes| *bytes > 0) else { return Ok(None) };
+        let Some(bytes) = largest.map(|stored| work.bytes(stored)).filter(|bytes| *bytes > 0) else {
+            return Ok(None);
+        };
         let admitted = async {
             tokio::select! {
                 biased;
-                claim = self.room.claim(largest * if is_write { WRITE_COPIES } else { READ_COPIES }) => claim,
+                claim = self.room.claim(bytes) => claim,
                 reason = cx.cancelled(self.host.clock()) => Err(reason.error()),
             }
         };
         admitted.boxed().await.map(Some)
     }
 
+    /// Claims room for a write that must not wait, such as the commit of a transaction. Later operations leave it that room.
+    pub fn announce_write(&self, shard: ShardId) -> Option<Claim<'_>> {
+        let bytes = Work::Write(&[]).bytes(self.host.store().largest_value(shard));
+        (bytes > 0).then(|| self.room.open_claim(bytes))
+    }
+
     /// Waits briefly while the process lacks the memory for the copies of a message of this size.
     pub async fn await_memory(&self, bytes: usize) {
-        let (room, began) = (&self.room, Instant::now());
-        while !room.has_settled(room.memory.free_bytes() >= bytes.saturating_mul(READ_COPIES), began) {
+        let began = Instant::now();
+        while self.room.memory.free_bytes() < bytes.saturating_mul(READ_COPIES) && began.elapsed() < SETTLING
+        {
             sleep(LOOK_INTERVAL).await;
         }
     }
@@ -103,15 +139,14 @@ impl Room {
             let (_first, began) = (self.queue.lock().await, Instant::now());
             loop {
                 let (claimed, free) = (self.claimed_bytes(), self.memory.free_bytes());
-                // As much again is left for the entries that other nodes send meanwhile.
-                let is_enough = free >= if claimed == 0 { bytes } else { 2 * (claimed + bytes) };
-                // An operation that is alone seldom meets the largest document in all of its copies.
-                if claimed == 0 && self.has_settled(is_enough, began) && free >= bytes / 2 || is_enough {
-                    let mut claims = self.claims.lock();
-                    let id = claims.count;
-                    claims.count += 1;
-                    claims.open.push_back((id, Instant::now(), bytes));
-                    return Claim { room: self, id };
+                let has_room = match claimed {
+                    // As much again is left for the entries that other nodes send meanwhile.
+                    Some(claimed) => free >= 2 * (claimed + bytes),
+                    // An operation that is alone seldom meets the largest document in all of its copies.
+                    None => self.has_settled(free >= bytes, began) && free >= bytes / 2,
+                };
+                if has_room {
+                    return self.open_claim(bytes);
                 }
                 let _ = timeout(LOOK_INTERVAL, self.released.notified()).await;
             }
@@ -123,10 +158,19 @@ impl Room {
         })
     }
 
-    fn claimed_bytes(&self) -> usize {
-        let open = &mut self.claims.lock().open;
-        while open.pop_front_if(|(_, time, _)| time.elapsed() >= CLAIM_TIME).is_some() {}
-        open.iter().map(|(.., bytes)| bytes).sum()
+    fn open_claim(&self, bytes: usize) -> Claim<'_> {
+        let mut claims = self.claims.lock();
+        let id = claims.count;
+        claims.count += 1;
+        claims.open.push_back((id, Instant::now(), bytes));
+        Claim { room: self, id }
+    }
+
+    /// The claims that the measurement may lack. `None` if no operation runs.
+    fn claimed_bytes(&self) -> Option<usize> {
+        let open = &self.claims.lock().open;
+        let young = open.iter().rev().take_while(|(_, time, _)| time.elapsed() < CLAIM_TIME);
+        (!open.is_empty()).then(|| young.map(|(.., bytes)| bytes).sum())
     }
 
     /// Whether a wait for memory is over, because there is enough or no more will come.
@@ -158,11 +202,13 @@ mod tests {
             let began = Instant::now();
             (room.claim(mib * MIB).await, began.elapsed())
         };
-        let ((first, at_once), (_second, also)) = (wait(25).await, wait(25).await);
+        let ((first, at_once), (second, also)) = (wait(25).await, wait(25).await);
         assert!(first.is_ok() && at_once + also == Duration::ZERO);
         drop(first);
         assert_eq!(wait(25).await.1, Duration::ZERO);
         assert_eq!(wait(30).await.1, CLAIM_TIME, "the second one still runs, and is measured by now");
+        assert!(wait(60).await.0.is_err(), "the second one may still grow");
+        drop(second);
         assert_eq!(wait(150).await.1, SETTLING);
         assert_eq!(wait(150).await.1, Duration::ZERO);
         let (refused, waited) = wait(300).await;
