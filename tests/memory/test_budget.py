@@ -7,6 +7,7 @@ import pytest
 from pymongo.errors import OperationFailure
 
 from tests.harness import Cluster, Processes, until
+from tests.memory.limits import Peak
 
 SEED = int(os.environ.get("PSDB_SEED", "1"))
 ROWS = 20_000
@@ -88,6 +89,32 @@ def test_what_can_never_fit_is_not_told_to_retry(notes, stages):
     with pytest.raises(OperationFailure, match="This operation needs at least") as refusal:
         list(notes.aggregate(stages))
     assert refusal.value.code == EXCEEDED_MEMORY_LIMIT
+
+
+@pytest.mark.parametrize(
+    "send",
+    [
+        lambda notes, _: notes.distinct("v"),
+        lambda notes, value: notes.update_one({"v": value}, {"$set": {"n": 1}}),
+        lambda notes, value: notes.delete_many({"v": value}),
+    ],
+    ids=["distinct", "update", "delete"],
+)
+def test_a_value_is_refused_before_it_is_decoded(tmp_path, send):
+    """Its 8 MiB would take more than 200 MiB."""
+    value = {f"f{n}": {"a": n} for n in range(400_000)}
+    with Processes(tmp_path) as processes:
+        [node] = Cluster(processes, os.environ["PSDB_PROGRAM"], count=1, options=["--request-memory", 16 << 20])
+        with node.connect(retryReads=False, retryWrites=False) as client:
+            client.admin.command("shardCollection", "shop.notes", key={"_id": "hashed"}, numInitialChunks=2)
+            client.shop.notes.insert_one({"_id": 1, "v": value})
+            await_free_budget(node)
+            peak = Peak(node.process.pid)
+            before = until(peak.take, "the first measurement")
+            with pytest.raises(OperationFailure) as refusal:
+                send(client.shop.notes, value)
+            assert refusal.value.code == EXCEEDED_MEMORY_LIMIT
+            assert until(peak.take, "the second measurement") < before + 100
 
 
 def test_options_beyond_the_memory_of_the_machine_are_a_warning(tmp_path):

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use base::{BootId, HybridClock, MemoryBudget, Result, SpillArea};
+use base::{BootId, Code, HybridClock, MemoryBudget, Result, SpillArea};
 use document::script::{Caller, ScriptHost, Scripts};
 use document::{EvalContext, Variables};
 use query::read::{ReadRequest, ReadSpec};
@@ -86,6 +86,21 @@ impl EvalContexts {
     /// A command's variables for parsing its parts.
     pub fn for_parse(&self, cx: &OperationContext, variables: Variables) -> Variables {
         variables.for_operation(cx.interrupt.clone(), self.memory_of(cx)).with_scripts(self.scripts(cx))
+    }
+
+    /// Fails with `ExceededMemoryLimit` (146) if the budget has no room to parse the filter of a read. Routes are chosen by pure
+    /// functions, which parse filters without a budget.
+    #[inline]
+    pub fn check_filter_room(&self, cx: &OperationContext, read: &ReadSpec) -> Result<()> {
+        /// A smaller filter takes a few MiB at most once it is parsed.
+        const CHECKED_BYTES_MIN: usize = 256 << 10;
+        if read.filter.as_ref().is_none_or(|filter| filter.bytes().len() < CHECKED_BYTES_MIN) {
+            return Ok(());
+        }
+        let variables = read.parse_variables().for_operation(cx.interrupt.clone(), self.memory_of(cx));
+        // Other errors are left to the code that knows the collection, and the statement to blame.
+        let error = read.parse_filter(&variables).err();
+        error.filter(|error| error.code == Code::EXCEEDED_MEMORY_LIMIT).map_or(Ok(()), Err)
     }
 
     /// What runs the scripts of an operation.

@@ -105,6 +105,9 @@ impl Reads {
         cx: &'a OperationContext,
         command: FindCommand,
     ) -> BoxFuture<'a, Result<CursorReply>> {
+        if let Err(error) = self.cluster.contexts.check_filter_room(cx, &command.read) {
+            return Box::pin(async { Err(error) });
+        }
         if let Some(Tailable { waits }) = command.tailable.filter(|_| !is_catalog_view(&command.namespace)) {
             return Box::pin(tail::find_tailable(self, cx, command, waits));
         }
@@ -227,6 +230,7 @@ impl Reads {
         read: ReadSpec,
         summary: Summary,
     ) -> Result<Option<Bson>> {
+        self.cluster.contexts.check_filter_room(cx, &read)?;
         let relation = Relation::named(&self.cluster, cx, &namespace).await?;
         let query = Query { summary: Some(summary), ..Query::of_read(namespace, Box::new(read)) };
         let (mut cx, tree) = self.start(cx, relation, query).boxed().await?;

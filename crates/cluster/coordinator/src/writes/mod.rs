@@ -83,6 +83,7 @@ impl Writes {
     /// `insert`, `update` or `delete`. Creates the collection if it does not exist and a statement may insert. On
     /// return, the writes are fsynced on a majority.
     pub async fn write(&self, cx: &OperationContext, mut command: WriteCommand) -> Result<WriteReply> {
+        self.check_filter_room(cx, &command.statements)?;
         let cx = &self.identified(cx, command.statements.len());
         let mut tried = None;
         if let Some(shard_ref) = self.led(cx, &command.namespace) {
@@ -117,6 +118,7 @@ impl Writes {
         cx: &OperationContext,
         mut command: FindAndModifyCommand,
     ) -> Result<FindAndModifyReply> {
+        self.check_filter_room(cx, std::slice::from_ref(&command.statement))?;
         let cx = &self.identified(cx, 1);
         let mut tried = None;
         if let Some(shard_ref) = self.led(cx, &command.namespace) {
@@ -198,6 +200,7 @@ impl Writes {
         create: bool,
         operation: Operation,
     ) -> Result<(Chosen, OperationReply)> {
+        self.check_filter_room(cx, operation.statements())?;
         let (operation, count_conflict) =
             (&operation, |error: &Error| self.transactions.count_conflict(error));
         let execute = |cx| async move {
@@ -212,6 +215,12 @@ impl Writes {
         self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
         self.transactions.between_statements(&chosen).await?;
         Ok((chosen, reply))
+    }
+
+    #[inline]
+    fn check_filter_room(&self, cx: &OperationContext, statements: &[WriteStatement]) -> Result<()> {
+        let mut targets = statements.iter().filter_map(WriteStatement::target);
+        targets.try_for_each(|target| self.cluster.contexts.check_filter_room(cx, target))
     }
 
     /// The only shard of a collection, if this node leads it and the write may go there at once.

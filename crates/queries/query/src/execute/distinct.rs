@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, Reservation, Result};
 use bson::Bson;
-use document::memory::memory_bytes;
+use document::memory::decoded_bytes;
 use document::path::{Leaf, Path, walk};
 use document::{DocRef, EvalContext, Value};
 
@@ -54,13 +54,12 @@ impl Distinct {
             };
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        outcome.and_then(|()| self.check_size())
+        outcome
     }
 
     /// Adds a value from another shard. Fails like [`Distinct::add`].
     pub fn add_value(&mut self, value: &Bson, cx: &EvalContext) -> Result<()> {
-        self.insert(&Value::from(value), cx)?;
-        self.check_size()
+        self.insert(&Value::from(value), cx)
     }
 
     fn check_size(&self) -> Result<()> {
@@ -80,11 +79,12 @@ impl Distinct {
         self.encoded.clear();
         cx.collation().encode(value, &mut self.encoded);
         if !self.values.contains_key(&self.encoded) {
-            let (encoded, value) = (self.encoded.clone(), value.to_bson());
-            self.bytes += encoded.len();
-            self.memory_bytes += encoded.len() + size_of::<Vec<u8>>() + memory_bytes(&value);
-            self.values.insert(encoded, value);
+            self.bytes += self.encoded.len();
+            self.check_size()?;
+            // Before the value is decoded, which can take forty times its size.
+            self.memory_bytes += self.encoded.len() + size_of::<(Vec<u8>, Bson)>() + decoded_bytes(value);
             cx.reserve(&mut self.reserved, self.memory_bytes)?;
+            self.values.insert(self.encoded.clone(), value.to_bson());
         }
         Ok(())
     }

@@ -54,7 +54,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let prepared = prepare(call)?;
         call.state.metrics.operations.insert.add(prepared.command.statements.len() as u64);
-        let Prepared { mut command, positions, refusals, has_empty_timestamps } = prepared;
+        let Prepared { mut command, positions, refusals, has_empty_timestamps, _copies } = prepared;
         if has_empty_timestamps {
             Box::pin(fill_in_inserts(call, &mut command)).await?;
         }
@@ -80,6 +80,8 @@ struct Prepared {
     /// The positions of the refused documents in the request, with their errors.
     refusals: Vec<(usize, Error)>,
     has_empty_timestamps: bool,
+    /// Counts the documents that no longer share the memory of the request, because their `_id` was added or moved.
+    _copies: base::Reservation,
 }
 
 fn prepare(call: &Call<'_>) -> Result<Prepared> {
@@ -91,9 +93,13 @@ fn prepare(call: &Call<'_>) -> Result<Prepared> {
     let mut kept = Vec::with_capacity(documents.len());
     let (mut positions, mut generated_ids) = (Vec::new(), Vec::new());
     let (mut refusals, mut has_empty_timestamps) = (Vec::new(), false);
+    let copies = call.reservation();
     for (position, document) in documents.into_iter().enumerate() {
         match prepare_document(call, document) {
             Ok((document, summary)) => {
+                if !summary.id_first {
+                    copies.grow(document.bytes().len())?;
+                }
                 has_empty_timestamps |= summary.empty_timestamps;
                 if summary.id_differs_in_retry(call) {
                     generated_ids.push(kept.len());
@@ -120,7 +126,7 @@ fn prepare(call: &Call<'_>) -> Result<Prepared> {
     };
     let command =
         WriteCommand { ordered, statement_ids, generated_ids, ..WriteCommand::new(namespace, kept) };
-    Ok(Prepared { command, positions, refusals, has_empty_timestamps })
+    Ok(Prepared { command, positions, refusals, has_empty_timestamps, _copies: copies })
 }
 
 /// The id of a statement, which defaults to its position in the request.
