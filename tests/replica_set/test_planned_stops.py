@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import subprocess
 import time
 
 import pymongo
@@ -81,4 +82,6 @@ def test_a_restarted_node_closes_the_connections_that_have_waited_for_it(tmp_pat
         node.spawn()
         until(lambda: listens(node.port), "the opening of the port", interval_s=0.01)
         with socket.create_connection((HOST, node.port), TIMEOUT_S) as early:
+            ping = [os.environ["PSDB_PROGRAM"], "shell", "--uri", f"{HOST}:{node.port}", "--eval", "db.runCommand({ping: 1})"]
+            assert subprocess.run(ping, capture_output=True, timeout=TIMEOUT_S, check=False).returncode == 0, "the command line tries again"
             assert early.recv(1) == b""

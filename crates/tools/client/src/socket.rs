@@ -42,6 +42,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 
 /// The pause before a node that has no cluster yet is greeted again.
 const STARTING_PAUSE: Duration = Duration::from_millis(100);
+const CLOSED: &str = "the server closed the connection";
 
 /// The reason for a server that has not answered in time.
 pub(crate) const NO_ANSWER: &str = "the server does not answer";
@@ -92,6 +93,8 @@ impl Socket {
                 match Socket::greet(host, options, limit).await {
                     // The node waits for its cluster, which may form at any moment.
                     Err(reason) if reason.starts_with(&Code::NOT_YET_INITIALIZED.name()) => silence = reason,
+                    // A node closes the connections that have waited for its start.
+                    Err(reason) if reason == CLOSED && silence != CLOSED => silence = reason,
                     greeted => break greeted?,
                 }
                 tokio::time::sleep(STARTING_PAUSE).await;
@@ -236,7 +239,7 @@ impl Socket {
             }
             self.buffer.reserve(missing.clamp(BUFFER_BYTES, READ_STEP_BYTES));
             if self.stream.read_buf(&mut self.buffer).await.map_err(error_text)? == 0 {
-                return Err("the server closed the connection".to_owned());
+                return Err(CLOSED.to_owned());
             }
         }
     }
@@ -294,5 +297,10 @@ fn agreed_compressor(hello: DocRef<'_>, options: &ConnectionString) -> Option<Co
 }
 
 fn error_text(error: io::Error) -> String {
-    error.to_string()
+    match error.kind() {
+        io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe | io::ErrorKind::UnexpectedEof => {
+            CLOSED.to_owned()
+        }
+        _ => error.to_string(),
+    }
 }

@@ -4,7 +4,7 @@
 //! a shard claims room for the largest one. A claim counts until its operation ends, or the measurement must have caught up with it.
 //! Only an operation that is alone may use the last room.
 //!
-//! Always holds: operations are admitted in their order. Those on other shards never wait, and neither does any while memory is plentiful.
+//! Always holds: operations are admitted in their order, except those of transactions that have written. Those on other shards never wait, and neither does any while memory is plentiful.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -107,10 +107,11 @@ impl LargeDocuments {
         let Some(bytes) = largest.map(|stored| work.bytes(stored)).filter(|bytes| *bytes > 0) else {
             return Ok(None);
         };
+        let holds_locks = cx.at.writes().is_some_and(|writes| writes.anchor().is_some());
         let admitted = async {
             tokio::select! {
                 biased;
-                claim = self.room.claim(bytes) => claim,
+                claim = self.room.claim(bytes, holds_locks) => claim,
                 reason = cx.cancelled(self.host.clock()) => Err(reason.error()),
             }
         };
@@ -123,7 +124,7 @@ impl LargeDocuments {
         (bytes > 0).then(|| self.room.open_claim(bytes))
     }
 
-    /// Waits briefly while the process lacks the memory for the copies of a message of this size.
+    /// Waits up to [`SETTLING`] while the process lacks the memory for the copies of a message of this size.
     pub async fn await_memory(&self, bytes: usize) {
         let began = Instant::now();
         while self.room.memory.free_bytes() < bytes.saturating_mul(READ_COPIES) && began.elapsed() < SETTLING
@@ -134,12 +135,14 @@ impl LargeDocuments {
 }
 
 impl Room {
-    async fn claim(&self, bytes: usize) -> Result<Claim<'_>> {
+    /// Other operations may wait for one that `holds_locks`. So it waits neither for the queue nor for old claims.
+    async fn claim(&self, bytes: usize, holds_locks: bool) -> Result<Claim<'_>> {
         let admitted = async {
-            let (_first, began) = (self.queue.lock().await, Instant::now());
+            let _first = if holds_locks { None } else { Some(self.queue.lock().await) };
+            let began = Instant::now();
             loop {
                 let (claimed, free) = (self.claimed_bytes(), self.memory.free_bytes());
-                let has_room = match claimed {
+                let has_room = match claimed.filter(|claimed| *claimed > 0 || !holds_locks) {
                     // As much again is left for the entries that other nodes send meanwhile.
                     Some(claimed) => free >= 2 * (claimed + bytes),
                     // An operation that is alone seldom meets the largest document in all of its copies.
@@ -200,7 +203,7 @@ mod tests {
         let room = Room { memory: MemoryBudget::within(0, || 100 * MIB), ..Room::default() };
         let wait = async |mib| {
             let began = Instant::now();
-            (room.claim(mib * MIB).await, began.elapsed())
+            (room.claim(mib * MIB, false).await, began.elapsed())
         };
         let ((first, at_once), (second, also)) = (wait(25).await, wait(25).await);
         assert!(first.is_ok() && at_once + also == Duration::ZERO);
@@ -208,6 +211,7 @@ mod tests {
         assert_eq!(wait(25).await.1, Duration::ZERO);
         assert_eq!(wait(30).await.1, CLAIM_TIME, "the second one still runs, and is measured by now");
         assert!(wait(60).await.0.is_err(), "the second one may still grow");
+        assert!(room.claim(60 * MIB, true).await.is_ok(), "the second one may wait for this one's lock");
         drop(second);
         assert_eq!(wait(150).await.1, SETTLING);
         assert_eq!(wait(150).await.1, Duration::ZERO);
