@@ -214,6 +214,7 @@ fn the_header_of_a_joined_file_with_other_columns_is_no_row() {
         assert_eq!(both[0].documents.len() + both[0].rejected.len(), 302);
         assert_eq!(both[1].documents[0].get_str("name").ok(), Some("Bob"));
     }
+    readings("name,email\nAda,a@example.org\nBob,b@example.org\nname,phone\nCy,+49 30 1\n", "another table");
     let skipping = ReadOptions { skip_rows: vec![RowKind::Header], ..ReadOptions::default() };
     for options in [ReadOptions::default(), skipping] {
         readings_with("a.csv", format!("{first}City,Name,Job\nUlm,Bob,vet\n"), options, "another table");
@@ -247,7 +248,12 @@ fn one_column_of_numbers_with_commas_is_not_split_silently() {
     );
     readings("Weight, kg\n12,5\n120\n-7,25\n", "part of numbers")[0]
         .has("{'Weight, kg': 12.5}, {'Weight, kg': 120.0}, {'Weight, kg': -7.25}");
-    for text in ["1,234.50\n2,000.75\n", "1.234,50\n3,99\n", "Price, net, EUR\n12,50 €\n3,99 €\n"] {
+    for text in [
+        "1,234.50\n2,000.75\n",
+        "12,5 kg\n3,9 kg\n",
+        "1.234,50\n3,99\n",
+        "Price, net, EUR\n12,50 €\n3,99 €\n",
+    ] {
         readings(text, "part of numbers");
     }
     for text in ["x,y\n12,50\n3,99\n", "x, y\n12, 50\n3, 99\n", "x, y\n12,5.5\n3,9\n"] {

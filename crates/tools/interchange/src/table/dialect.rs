@@ -210,7 +210,8 @@ impl Trial {
     fn may_split_numbers(&self, lines: &Trial) -> bool {
         let whole = |row: &Row| lines.sample.iter().find(|it| it.line == row.line).map(Row::label);
         let is_number = |text: &str| {
-            let text = number::undecorated(text.trim_end_matches('%'));
+            let unit = text.rsplit_once(' ').filter(|(_, unit)| unit.chars().all(char::is_alphabetic));
+            let text = number::undecorated(unit.map_or(text, |(number, _)| number).trim_end_matches('%'));
             Class::of(&text, false, &mut Scratch::default()) == Class::Number
         };
         let is_name = |text: &str| text.split(',').skip(1).all(|rest| rest.starts_with(' '));

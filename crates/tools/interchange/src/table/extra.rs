@@ -53,7 +53,9 @@ impl RowFilter {
         // This runs for each row, so two cells dismiss most rows.
         name(0).or_else(|| name(1)).is_some() && {
             let shared = (0..row.len()).filter_map(name).collect::<HashSet<_>>().len();
-            shared > 1 && shared * 2 >= row.filled().min(self.names.len())
+            let begins_alike = self.header.first().is_some_and(|first| first == row.cell(0).text);
+            (shared > 1 || begins_alike && row.filled() == 2)
+                && shared * 2 >= row.filled().min(self.names.len())
         }
     }
 
