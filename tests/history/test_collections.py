@@ -164,6 +164,14 @@ def test_a_sharded_collection_comes_back_from_its_conversion(client, db):
     assert (state(db), db.a.options()) == (right, {})
 
 
+def test_a_name_that_a_client_has_given_back_is_no_success(db):
+    fill(db.a)
+    fill(db.b)
+    choice = period(db, lambda db: db.a.rename("c"), lambda db: db.b.rename("a"))
+    db.c.rename("a", dropTarget=True)
+    assert as_previewed(db, **choice)["outcome"] == "nothing"
+
+
 def test_each_large_version_of_a_young_collection_is_kept(client, db):
     shard(db.b, 4)
     with young(client):

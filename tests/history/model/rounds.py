@@ -24,7 +24,14 @@ from tests.history.model.properties import (
     prediction,
 )
 from tests.history.model.stage import USERS, read
-from tests.history.model.state import changed, difference, fields, placed_values, values
+from tests.history.model.state import (
+    changed,
+    difference,
+    fields,
+    new_numbers,
+    placed_values,
+    values,
+)
 from tests.history.model.statements import (
     THEMES,
     Generator,
@@ -243,7 +250,9 @@ class Round:
             ids = not step.rewritten and self.ids(step)
             reply = self.undo("the next step back", ids, **options) if ids else None
             is_withheld = bool(reply and reply["withheld"])
-            demand(not is_withheld or any(earlier.removes for earlier in self.steps[:number]), "step by step", "it withholds, although nothing is missing")
+            written = new_numbers(step.before, step.after)
+            is_missing = any(earlier.removes or written & new_numbers(earlier.after, earlier.before) for earlier in self.steps[:number])
+            demand(not is_withheld or is_missing, "step by step", "it withholds, although nothing is missing")
             # A transaction stays if its collection was dropped and filled again, because the new documents may have its effects.
             earlier = self.steps[:number]
             if is_withheld and any(one.is_transaction and two.moves_collection for one, two in itertools.combinations(earlier, 2)):

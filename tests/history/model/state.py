@@ -43,6 +43,12 @@ def values(state):
     return Counter(value for value, _, _ in placed_values(state))
 
 
+def new_numbers(before, after):
+    """The numbers that the second state has in fields where the first has something else."""
+    held = ((value, fields(before.get(place)).get(path)) for place, raw in after.items() for path, value in fields(raw).items())
+    return {value for value, old in held if isinstance(value, int) and value != old}
+
+
 def total(state):
     """The sum of all amounts, also of those whose parent has been renamed."""
     return sum(value for raw in state.values() for path, value in fields(raw).items() if path.rpartition(".")[2] in AMOUNTS)

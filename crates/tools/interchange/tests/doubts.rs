@@ -214,7 +214,10 @@ fn the_header_of_a_joined_file_with_other_columns_is_no_row() {
         assert_eq!(both[0].documents.len() + both[0].rejected.len(), 302);
         assert_eq!(both[1].documents[0].get_str("name").ok(), Some("Bob"));
     }
-    readings("name,email\nAda,a@example.org\nBob,b@example.org\nname,phone\nCy,+49 30 1\n", "another table");
+    readings(
+        &format!("name,email\n{}name,phone\nCy,+49 30 1\n", "Ada,a@example.org\n".repeat(300)),
+        "another table",
+    );
     let skipping = ReadOptions { skip_rows: vec![RowKind::Header], ..ReadOptions::default() };
     for options in [ReadOptions::default(), skipping] {
         readings_with("a.csv", format!("{first}City,Name,Job\nUlm,Bob,vet\n"), options, "another table");

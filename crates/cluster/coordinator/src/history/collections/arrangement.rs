@@ -433,7 +433,9 @@ impl<'a> Arrangement<'a> {
             }
         }
         report.has_earlier_collections = self.subjects.values().any(|subject| {
+            // A client may have given the name back, which is no success of an undo.
             subject.trace.is_back()
+                && subject.trace.last.0.stamp.as_ref().is_some_and(|stamp| stamp.author.is_undo())
                 || subject.trace.removed_by().is_some()
                     && subject
                         .trace
