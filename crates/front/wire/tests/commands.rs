@@ -48,8 +48,10 @@ fn a_shutdown_closes_idle_connections_and_wakes_waiting_hellos() {
             .expect("sends");
         other.receive().await.expect("answered");
         state.stop();
-        let reply = client.receive().await.expect("the waiting hello has a reply");
-        assert_eq!(reply.body.get_i32("code").ok(), Some(91));
+        assert!(
+            client.receive().await.is_none(),
+            "a monitor forgets its round trips only after a network error"
+        );
         assert!(other.receive().await.is_none(), "an idle connection is closed");
     });
 }

@@ -23,6 +23,8 @@ use crate::world::sleep_ms;
 
 pub(super) async fn it_is_repeated_during_crashes_and_a_split(fixture: &Fixture) -> Outcome {
     keep_everything(fixture).await?;
+    // In a cluster that has just got its change log, an undo withholds what has replaced a zero.
+    fixture.write(PARTICIPANT, increment()).await?;
     for id in 1..8 {
         fixture.write(PARTICIPANT, insertion(&doc! { "_id": id, "n": id })).await?;
     }
@@ -36,7 +38,7 @@ pub(super) async fn it_is_repeated_during_crashes_and_a_split(fixture: &Fixture)
     split.and(undone)?;
     let mut counters = fixture.read(OTHER_ROUTER, OperationContext::default().at, PARTICIPANT).await?;
     counters.sort_unstable();
-    expect("the counters", counters, vec![0, 2, 3, 4, 5, 6, 7, 100])
+    expect("the counters", counters, vec![1, 2, 3, 4, 5, 6, 7, 100])
 }
 
 /// A vacated source must not answer with an empty page, which would mean the end of its documents.
