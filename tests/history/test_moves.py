@@ -719,6 +719,18 @@ def test_the_second_half_of_an_exchange_of_small_numbers_stays(db):
     assert undo(db.client, statements[1:])["outcome"] == "nothing"
 
 
+def test_what_a_pipeline_has_computed_from_a_copy_stays(db, other):
+    def move(db):
+        update(db, 1, {"$set": {"staged.price": 4.5}})
+        update(db, 2, {"$set": {"price": 8}})
+        db.a.update_many({"staged": {"$exists": True}}, [{"$set": {"cents": {"$multiply": ["$staged.price", 100]}}}])
+        update(db, 1, {"$unset": {"staged.price": 1}})
+
+    choice = chosen(db, move)
+    update(other, 2, {"$set": {"price": 9}})
+    assert undo(db.client, 1, **choice)["withheld"] and db.a.distinct("cents") == [450]
+
+
 def test_an_exchange_of_numbers_is_not_undone_by_half(db, other):
     choice = chosen(db, lambda db: db.a.bulk_write([UpdateOne({"_id": key}, {"$set": {"price": price}, "$inc": {"version": 1}}) for key, price in ((0, 3.5), (1, 2.5))]))
     update(other, 1, {"$set": {"price": 9}})

@@ -259,6 +259,11 @@ impl<'w> Judgement<'w> {
         let destroyed = Balance::of(self.taken().filter(|(write, _)| write.is_chosen()).map(|(_, act)| act));
         let is_deleted = matches!(self.taken_whole().next(), Some(Act::Delete(_)));
         let (gone, mut is_found) = (self.overruled_removals(), false);
+        // A pipeline may have read what another chosen write has copied into its document.
+        let has_copy = self
+            .parts
+            .iter()
+            .any(|part| part.write.is_chosen() && part.write.source.reads == Reads::Anything);
         let writes = self.parts.chunk_by_mut(|one, next| std::ptr::eq(one.write, next.write));
         let parts = writes.flat_map(|own| {
             let is_taken = |part: &Part<'_>| part.fate == Fate::Taken && part.write.is_chosen();
@@ -270,7 +275,7 @@ impl<'w> Judgement<'w> {
             let (own, reads) = (Balance::of([part.act]), part.write.source.reads);
             let lacks_source = has_forgotten_loss || sources.iter().any(|path| *path != part.act.path());
             let may_be_computed = reads >= Reads::Document && lacks_source
-                || reads == Reads::Anything && (stranded.lacks_source || stranded.is_anything);
+                || reads >= Reads::Document && has_copy && (stranded.lacks_source || stranded.is_anything);
             let keeps_added = may_be_computed || stranded.is_anything || is_unset;
             let is_new = matches!(part.act, Act::Edit(edit) if matches!(edit.kind, EditKind::Added(_)));
             let is_filled = own.lost().all(|scalar| scalar.is_blank || scalar.is_common && !scalar.is_number);
