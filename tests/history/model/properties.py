@@ -135,6 +135,9 @@ def sum_is_kept(undo):
     is_rebuilt = any(step.replaced or any(key is None for _, key in step.after.keys() - step.before.keys()) for step in undo.mistakes)
     if is_restored and is_rebuilt and any(step.moves_collection for step in undo.steps if not step.is_mistake):
         return False
+    # So it does if that result is listed as withheld.
+    if is_restored and is_rebuilt and any(each["reason"] == "withheld" and "id" not in each for each in undo.reply["conflicts"]):
+        return False
     # `removeAnyway` asks to remove the copy of a collection although the original cannot have its name back.
     is_taken = any(each["reason"] == "nameTaken" for each in undo.reply["conflicts"])
     if undo.options.get("removeAnyway") and is_rebuilt and is_taken and any(each["action"] == "remove" for each in undo.reply["collections"]):
