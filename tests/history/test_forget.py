@@ -115,6 +115,6 @@ def test_a_young_collection_is_kept_if_it_is_large(processes):
             db.last.aggregate([{"$out": "replaced"}])
         client.drop_database("shop")
         kept = history(db)["dropped"]
-        assert sorted(each["collection"] for each in kept) == ["shop.dropped", "shop.last", *["shop.replaced"] * 4]
+        assert sorted(each["collection"] for each in kept) == ["shop.dropped", "shop.last", *["shop.replaced"] * 6]
         undo(client, next(each["statement"] for each in kept if each["collection"] == "shop.dropped"))
         assert db.dropped.count_documents({}) == 1_000

@@ -164,7 +164,9 @@ def test_forgetting_blocks_only_the_undos_that_need_it(cluster, client, db):
     db.people.delete_many({})
     for _ in range(2):
         history(db.people, forget=True)
-    assert undo(client, last(db.orders, 1))["reverted"] == 1
+    # The deletes withhold the count, but the forgotten history does not refuse its undo.
+    preview = undo(client, last(db.orders, 1), dryRun=True)
+    assert preview["withheld"] and undo(client, last(db.orders, 1), asOf=preview["asOf"], removeAnyway=True)["reverted"] == 1
     assert undo(client, 1, scope=db.name, since=since, until=end)["reinserted"] == 1
     assert code_of(undo, client, 1, scope=db.name, since=since) == 286
     half = psdb(cluster[0], "undo", last(db.orders, 0), "--yes")

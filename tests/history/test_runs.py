@@ -87,7 +87,8 @@ def test_a_statement_that_still_runs_on_another_node_is_not_all_back(cluster, cl
             assert "11601" in str(mistake.exception())
         orders.update_one({"_id": "slow"}, {"$set": {"work": 2}})
         assert is_killed or mistake.result().modified_count == 20
-    assert (undo(client, 1, asOf=first["asOf"], **period)["outcome"], orders.distinct("v")) == ("all", ["right"])
+    # The old amount of work is gone, and a bulk write may have copied it.
+    assert (undo(client, 1, asOf=first["asOf"], removeAnyway=True, **period)["outcome"], orders.distinct("v")) == ("all", ["right"])
 
 
 def test_a_repetition_ends_with_its_first_run_also_in_a_narrower_scope(client, db):
