@@ -48,6 +48,11 @@ def assert_withheld(db, choice):
     assert undo(db.client, 1, asOf=preview["asOf"], removeAnyway=True, **choice)["withheld"] == 0 and contents(db) != before
 
 
+def undo_anyway(db, choice):
+    """Returns the id of the undo."""
+    return undo(db.client, 1, removeAnyway=True, asOf=history(db, limit=0)["asOf"], **choice)["undo"]
+
+
 @contextlib.contextmanager
 def setting(db, name, value, usual):
     db.client.admin.command("setParameter", **{name: value})
@@ -1014,3 +1019,72 @@ def test_an_operator_after_set_can_be_half_of_a_transfer(db, debit, credit):
     db.wallets.insert_many({"_id": n, "balance": 100, "payments": [5]} for n in range(2))
     db.wallets.update_one({"_id": 0}, debit)
     assert_withheld(db, chosen(db, lambda db: db.wallets.update_one({"_id": 1}, credit)))
+
+
+@pytest.mark.parametrize("amount", [5, 30])
+def test_the_undo_of_another_debit_of_the_same_field_ends_only_that_debit(db, other, amount):
+    db.wallets.insert_many({"_id": n, "balance": 100} for n in range(2))
+    db.wallets.update_one({"_id": 0}, {"$inc": {"balance": -30}})
+    credit = chosen(db, lambda db: db.wallets.update_one({"_id": 1}, {"$inc": {"balance": 30}}))
+    fee = chosen(other, lambda db: db.wallets.update_one({"_id": 0}, {"$inc": {"balance": -amount}}))
+    assert undo(db.client, 1, **fee)["outcome"] == "all"
+    assert_withheld(db, credit)
+
+
+def test_a_debit_counts_again_after_the_undo_of_its_undo(db):
+    db.wallets.insert_many({"_id": n, "balance": 100} for n in range(2))
+    db.wallets.update_one({"_id": 0}, {"$inc": {"balance": 50}})
+    debit = chosen(db, lambda db: db.wallets.update_one({"_id": 0}, {"$inc": {"balance": -30}}))
+    credit = chosen(db, lambda db: db.wallets.update_one({"_id": 1}, {"$inc": {"balance": 30}}))
+    assert undo(db.client, undo_anyway(db, debit))["outcome"] == "all"
+    assert_withheld(db, credit)
+
+
+def test_a_total_in_another_collection_does_not_complete_a_transfer(db):
+    db.wallets.insert_many({"_id": n, "amount": 100} for n in range(2))
+    db.spending.insert_one({"_id": 0, "amount": 7})
+    with db.client.start_session() as session, session.start_transaction():
+        db.wallets.update_one({"_id": 0}, {"$inc": {"amount": -40}}, session=session)
+        db.spending.update_one({"_id": 0}, {"$inc": {"amount": 40}}, session=session)
+    assert_withheld(db, chosen(db, lambda db: db.wallets.update_one({"_id": 1}, {"$inc": {"amount": 40}})))
+
+
+@pytest.mark.parametrize("is_same_author", [True, False])
+@pytest.mark.parametrize("is_debit_first", [True, False])
+@pytest.mark.parametrize(("operator", "debit", "credit"), [("$set", 70, 130), ("$inc", -30, 30)])
+def test_the_halves_of_a_transfer_may_set_their_results_and_have_two_authors(db, other, is_same_author, is_debit_first, operator, debit, credit):
+    db.wallets.insert_many({"_id": n, "balance": 100} for n in range(2))
+    halves = [(db if is_same_author else other, 0, debit), (db, 1, credit)]
+    choices = {
+        key: chosen(author, lambda db, key=key, operand=operand: db.wallets.update_one({"_id": key}, {operator: {"balance": operand}}))
+        for author, key, operand in (halves if is_debit_first else reversed(halves))
+    }
+    assert_withheld(db, choices[1])
+
+
+def test_the_second_correction_of_a_number_is_no_credit_for_the_first(db):
+    db.a.update_one({"_id": 3}, {"$set": {"price": 4}})
+    assert undo(db.client, 1, **chosen(db, lambda db: db.a.update_one({"_id": 3}, {"$set": {"price": 400}})))["outcome"] == "all"
+
+
+def test_a_debit_counts_again_beside_a_write_to_its_nested_document(db, other):
+    db.wallets.insert_many({"_id": n, "account": {"balance": 100, "visits": 2}} for n in range(2))
+    debit, credit = (chosen(db, lambda db, n=n, by=by: db.wallets.update_one({"_id": n}, {"$inc": {"account.balance": by}})) for n, by in enumerate((-30, 30)))
+    undone = undo_anyway(db, debit)
+    other.wallets.update_one({"_id": 0}, {"$inc": {"account.visits": 1}})
+    assert undo(db.client, undone)["outcome"] == "all"
+    assert_withheld(db, credit)
+
+
+@pytest.mark.parametrize(("key", "outcome"), [(0, "nothing"), (1, "part")])
+def test_a_set_is_the_debit_of_an_update_of_many_unless_it_corrects_that_update(db, key, outcome):
+    db.wallets.insert_many({"_id": n, "balance": 100, "is_paid": n > 0} for n in range(4))
+    credit = chosen(db, lambda db: db.wallets.update_many({"is_paid": True}, {"$inc": {"balance": 30}}))
+    db.wallets.update_one({"_id": key}, {"$set": {"balance": 10}})
+    assert undo(db.client, 1, **credit)["outcome"] == outcome
+
+
+def test_an_id_is_no_amount(db, other):
+    other.tokens.insert_one({"_id": 7, "text": "x"})
+    other.tokens.delete_many({})
+    assert undo(db.client, 1, **chosen(db, lambda db: db.a.update_one({"_id": 3}, {"$set": {"price": 400}})))["outcome"] == "all"

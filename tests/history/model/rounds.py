@@ -414,11 +414,11 @@ def numbers(state):
 
 
 def growths(before, after, is_transaction):
-    """By how much each number has grown. In a transaction, the numbers of one path count together, unless one of them is new or gone."""
+    """By how much each number has grown. In a transaction, the numbers of one path in one collection count together, unless one of them is new or gone."""
     old, new = numbers(before), numbers(after)
     sums = Counter()
     for key in old.keys() | new.keys():
-        sums[key[1] if is_transaction and key in old and key in new else key] += new.get(key, 0) - old.get(key, 0)
+        sums[(key[0][0], key[1]) if is_transaction and key in old and key in new else key] += new.get(key, 0) - old.get(key, 0)
     if not is_transaction or not any(sums.values()):
         return list(sums.values())
     # Each single write to a path that does not balance is a credit or a debit.

@@ -489,6 +489,11 @@ pub(super) fn undo_of(statement: StatementId) -> StatementId {
     StatementId::of_hash(hash(hash(statement.get())))
 }
 
+/// Its ids with all options (see [`Survey::undo_id`]).
+pub(super) fn undos_of(statement: StatementId) -> [StatementId; 4] {
+    [0, 1, 2, 3].map(|options| StatementId::of_hash(hash(hash(statement.get()).wrapping_add(options))))
+}
+
 fn hash(number: u64) -> u64 {
     document::key::hash(&number.to_le_bytes())
 }

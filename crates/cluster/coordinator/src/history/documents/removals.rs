@@ -15,7 +15,7 @@ use query::change_log::{Change, HistoryRead, Selection};
 
 use super::entry::Act;
 use super::stranded::{COPIES_MAX, Stranded};
-use super::transfers::{Transfers, is_relative};
+use super::transfers::{Transfers, is_insert};
 use super::values::{Balance, Scalar, Slot, by_slot};
 use crate::changes::{PastEvent, Watched};
 use crate::history::History;
@@ -62,7 +62,7 @@ enum Weight {
     Earlier,
     /// It may be the source of whatever a client has computed.
     Source,
-    /// It is a removal or a debit by an author of the statements.
+    /// It is a debit, or a removal by an author of the statements.
     Own,
 }
 
@@ -83,6 +83,13 @@ impl Vicinity {
 
     pub(in crate::history) fn has_author(&self, stamp: Option<&Stamp>) -> bool {
         is_by(&self.authors, stamp)
+    }
+
+    /// Whether a write is near enough to be the debit for a chosen credit. A later debit by another author counts as an overwrite.
+    fn may_debit(&self, past: &PastEvent) -> bool {
+        let is_earlier = self.may_copy && past.logged.position.time < self.first;
+        let counts = self.weight(past, true).is_some_and(|weight| is_earlier || weight == Weight::Own);
+        counts && !is_undo(past) && !is_insert(past)
     }
 
     /// The weight of what an event has removed or overwritten.
@@ -237,8 +244,7 @@ impl History {
             while let Some(events) = reader.next(cx).await? {
                 // An upsert may be a debit.
                 let may_lose = |past: &&PastEvent| {
-                    !matches!(past.logged.event.change, Change::Insert(_))
-                        || is_relative(past) && vicinity.has_author(past.logged.event.stamp.as_ref())
+                    !matches!(past.logged.event.change, Change::Insert(_)) || vicinity.may_debit(past)
                 };
                 for past in events.iter().filter(may_lose) {
                     if vicinity.weight(past, true).is_some() && !chooser.has(past) && is_relevant(&past) {
@@ -276,7 +282,7 @@ impl History {
         let is_written = move |own: &Watched| written.contains(&own.id);
         let mut reader = self.changes.read_past((vicinity.first, now), HistoryRead::Everything, is_written);
         while let Some(events) = reader.next(cx).await? {
-            events.iter().filter(|past| chooser.has(past)).for_each(|past| search.add_copies(past));
+            events.iter().filter(|past| chooser.has(past)).for_each(|past| search.add_copies(vicinity, past));
             memory.set(search.bytes())?;
         }
         search.transfers.end_chosen();
@@ -348,6 +354,11 @@ fn place_of(PastEvent { collection, logged }: &PastEvent) -> Option<Place> {
     Some((collection.id, document::key::hash(&logged.event.id_key()?)))
 }
 
+/// One hash for the collection and the document.
+fn seed_of((collection, id): Place) -> u64 {
+    id ^ collection.get().rotate_left(32)
+}
+
 impl Search {
     fn bytes(&self) -> usize {
         WRITTEN_BYTES
@@ -359,12 +370,12 @@ impl Search {
             + self.transfers.size_bytes()
     }
 
-    fn add_copies(&mut self, past: &PastEvent) {
+    fn add_copies(&mut self, vicinity: &Vicinity, past: &PastEvent) {
         let (Some(place), time) = (place_of(past), past.logged.position.time) else { return };
         self.last = self.last.max(time);
         let began = past.logged.event.stamp.as_ref().map_or(time, |stamp| stamp.began);
         let acts = Act::all_of(&past.logged.event);
-        self.transfers.add_chosen(past, &acts);
+        self.transfers.add_chosen(past, seed_of(place), &acts, vicinity.may_copy);
         for scalar in Balance::of(&acts).gained().filter(|scalar| !scalar.is_common) {
             if self.copies.len() < REMEMBERED_MAX || self.copies.contains_key(&scalar) {
                 let Copies { places, .. } = self.copies.entry(scalar).or_insert(Copies {
@@ -385,7 +396,7 @@ impl Search {
             return;
         };
         let (acts, statement) = (Act::all_of(&logged.event), stamp.map(|stamp| stamp.statement));
-        let (change, seed) = (Balance::of(&acts), place.1 ^ collection.id.get().rotate_left(32));
+        let (change, seed) = (Balance::of(&acts), seed_of(place));
         if chooser.has(past) {
             let has_removal = acts.iter().any(Balance::is_removal);
             for (slot, (scalar, difference)) in acts.iter().flat_map(|act| by_slot(act, seed)) {
@@ -410,10 +421,11 @@ impl Search {
             is_removal,
             is_by_undo,
         };
-        if is_by_undo {
-            self.transfers.add_undo(seed, &acts);
-        } else if vicinity.weight(past, true) == Some(Weight::Own) {
-            self.transfers.add_own(past, seed, &acts, || loss_of(Weight::Own, false));
+        if let Some(undo) = statement.filter(|_| is_by_undo) {
+            self.transfers.add_undo(undo, seed, &acts);
+        } else {
+            let debit = vicinity.may_debit(past).then(|| loss_of(Weight::Own, false));
+            self.transfers.add_write(past, seed, &acts, debit);
         }
         let (mut left, mut entered) = (BTreeMap::new(), Vec::new());
         for act in &acts {

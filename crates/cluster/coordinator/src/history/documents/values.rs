@@ -71,6 +71,14 @@ impl Balance {
         balance
     }
 
+    /// The same without the `_id` of a whole document, which is no amount.
+    pub(super) fn of_amounts(act: &Act) -> Balance {
+        let (Act::Insert(whole) | Act::Delete(Some(whole))) = act else { return Balance::of([act]) };
+        let (mut balance, sign) = (Balance::default(), if matches!(act, Act::Insert(_)) { 1 } else { -1 });
+        fields(whole.as_raw()).filter(|own| own.name != b"_id").for_each(|own| balance.add(&own, sign));
+        balance
+    }
+
     pub(super) fn of_edits<'a>(edits: impl IntoIterator<Item = &'a Edit>) -> Balance {
         let mut balance = Balance::default();
         edits.into_iter().for_each(|edit| balance.add_edit(edit));
