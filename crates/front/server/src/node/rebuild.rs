@@ -95,7 +95,9 @@ impl rpc::Local for LocalNode {
     }
 
     fn fence(&self, reason: String, cause: FenceCause) {
-        let reason = format!("{} is fenced, because {reason}", self.identity.node_id);
+        let node = self.identity.node_id;
+        let name = self.catalog().map_or_else(|| Catalog::unnamed(node), |catalog| catalog.name_of(node));
+        let reason = format!("{name} is fenced, because {reason}");
         let fenced = Fenced {
             identity: self.identity.clone(),
             reason: reason.clone(),
@@ -319,7 +321,7 @@ async fn ask_for_successor(
         }
     };
     // Such a node was most likely given up, and may not know where the survivors are.
-    let is_left_behind = fenced.is_some_and(|fenced| fenced.is_left_behind);
+    let is_left_behind = fenced.as_ref().is_some_and(|fenced| fenced.is_left_behind);
     match tokio::time::timeout(if is_left_behind { PATIENCE / 5 } else { PATIENCE }, asking).await {
         Ok(Ok(reply)) => joined(reply, private_key),
         Ok(Err(refusal)) => {
@@ -335,6 +337,12 @@ async fn ask_for_successor(
             Err(Failure::Start(sentences(reason, &advice)))
         }
         Err(_) if is_left_behind => Err(Failure::Start(sentences(reason, JOIN_ADVICE))),
+        Err(_) if fenced.is_some_and(|fenced| !fenced.has_lost_writes) => Err(stop(format!(
+            "It cannot be rebuilt without a majority on other nodes ({obstacle}), and has changed nothing. Start the nodes \
+             that are down, and then this one again. If the others have no majority without it, as in a cluster of two, stop \
+             them and use 'psdb recover' on their directories together, because they have newer data. Then start this node on a \
+             new directory with --join. Only if the others are gone for good or were rolled back too, recover {data} as well"
+        ))),
         Err(_) => Err(stop(format!(
             "It cannot be rebuilt without a majority on other nodes ({obstacle}), and has changed nothing. Start the other \
              nodes, and then this one again. If they are gone for good or were all rolled back, use \
