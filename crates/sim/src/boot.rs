@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::versions::{Feature, SUPPORTED, Versions};
+use base::versions::{LAST_RELEASE, SUPPORTED, Versions};
 use base::{MemoryBudget, NodeId};
 use catalog::locality::ZONE_LABEL;
 use catalog::{Command, NodeFacts};
@@ -27,14 +27,8 @@ use crate::world::process::Process;
 const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// What the newer program supports. It does the same as the older one, and only says something else.
 pub(crate) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.next() };
-/// What the last release without change logs supports.
-const OLDER: Versions = Versions { min: SUPPORTED.min, max: Feature::ChangeLog.since().previous() };
-/// What the last release without segments supports.
-const WITHOUT_SEGMENTS: Versions =
-    Versions { min: SUPPORTED.min, max: Feature::SearchSegments.since().previous() };
-/// What the last program without witnesses supports.
-const WITHOUT_WITNESSES: Versions =
-    Versions { min: SUPPORTED.min, max: Feature::Witnesses.since().previous() };
+/// What the last release supports.
+const OLDER: Versions = Versions::up_to(LAST_RELEASE);
 /// How long a node waits before it tells the cluster again what is new about it.
 const INTRODUCE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 
@@ -169,13 +163,12 @@ pub(crate) fn router(
 /// What the first node supports until it is upgraded, in the clusters that begin with an older version.
 pub(crate) fn older_versions(world: &World) -> Option<Versions> {
     let seed = world.options.seed;
-    match world.options.kind() {
-        Kind::Month => (seed % 5 == 4).then_some(WITHOUT_WITNESSES),
-        _ if world.options.has_witnesses() => None,
-        Kind::Keys => (seed % 7 == 6).then_some(WITHOUT_WITNESSES),
-        Kind::Search => (seed % 7 == 6).then_some(WITHOUT_SEGMENTS),
-        _ => (seed / 20).is_multiple_of(4).then_some(OLDER),
-    }
+    let is_older = match world.options.kind() {
+        Kind::Month => seed % 5 == 4,
+        Kind::Keys | Kind::Search => seed % 7 == 6,
+        _ => (seed / 20).is_multiple_of(4),
+    };
+    is_older.then_some(OLDER)
 }
 
 fn founding(world: &World) -> Command {

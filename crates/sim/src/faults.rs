@@ -196,11 +196,9 @@ pub(crate) async fn break_link<T>(
         loop {
             sleep_ms(1_000).await;
             world.pause(2_000).await;
-            let has_relays = running(a)
-                .and_then(|process| process.host.catalog_state())
-                .is_some_and(|catalog| catalog.has(Feature::Relays));
+
             let found = world.members().into_iter().find(reaches_both);
-            let found = found.filter(|_| has_relays && !world.options.bug.is(Bug::LinkNotRelayed));
+            let found = found.filter(|_| !world.options.bug.is(Bug::LinkNotRelayed));
             network.set_relay((a, b), found);
             while found.as_ref().is_some_and(reaches_both) {
                 sleep_ms(50).await;

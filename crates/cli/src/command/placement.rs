@@ -187,11 +187,6 @@ fn warnings(database: Option<&str>, reply: &Document) -> Vec<String> {
     if reply.get_bool("exists").is_ok_and(|exists| !exists) {
         warnings.push(format!("no database {name} exists. Its placement applies once it is created"));
     }
-    if reply.get_bool("archivesAwaitUpgrade").unwrap_or(false) {
-        warnings.push(format!(
-            "archived change logs outside of the area may have values of {name} until all nodes are upgraded"
-        ));
-    }
     warnings.extend(harms(database, reply));
     warnings
 }

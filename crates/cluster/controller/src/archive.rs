@@ -139,7 +139,7 @@ impl Archiver {
         }
         let head =
             self.cluster.replicas.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
-        let mut area = self.cluster.catalog.has(Feature::Confinement).then(|| NO_ARCHIVE.to_owned());
+        let mut area = Some(NO_ARCHIVE.to_owned());
         if head.bytes > 0 {
             match self.copy_log(replica, view, (collection, shard), None).await {
                 Err(error) if error.code != Code::OUT_OF_DISK_SPACE => return Err(error),
@@ -160,7 +160,7 @@ impl Archiver {
     /// refuse writes even so.
     async fn vacate(&self, replica: &ShardHandle, log_bytes: u64) -> Result<bool> {
         let state = replica.state();
-        if !state.is_vacated && state.may_be_vacated() && self.cluster.catalog.has(Feature::ParallelSplits) {
+        if !state.is_vacated && state.may_be_vacated() {
             replica.write_internal(ShardCommand::Vacate).await?;
         }
         let is_in_the_way = || -> Result<bool> {
@@ -232,17 +232,14 @@ impl Archiver {
                 .ok_or_else(|| Error::new(Code::WRITE_CONFLICT, "the collection has gone meanwhile"))?;
             let database =
                 if self.cluster.host.has_bug(Bug::ArchivedOutsideArea) { "local" } else { database };
-            let (archive, create) = match catalog.policies().of_database(Some(database)).only {
-                _ if catalog.has(Feature::Confinement) => (
-                    catalog.confinement().open_archive_of(database),
-                    Command::OpenArchive { database: database.to_owned() },
-                ),
-                Some(area) => (catalog.archive(Some(&area)), Command::CreateArchiveIn { area }),
-                None => (catalog.archive(None), Command::CreateArchive),
-            };
-            match archive {
+            match catalog.confinement().open_archive_of(database) {
                 Some(archive) => return Ok(Arc::clone(archive)),
-                None => self.cluster.catalog.change(create).await?,
+                None => {
+                    self.cluster
+                        .catalog
+                        .change(Command::OpenArchive { database: database.to_owned() })
+                        .await?
+                }
             };
         }
     }

@@ -226,11 +226,9 @@ impl Balancer {
         }
     }
 
-    /// The outlook of the last round. `None` if the catalog's leader does not answer, and before cluster version 23.
+    /// The outlook of the last round. `None` if the catalog's leader does not answer.
     pub async fn outlook(&self) -> Option<Outlook> {
-        if self.cluster.catalog.has(Feature::CpuLoad)
-            && self.cluster.replicas.is_leader(&self.cluster.catalog.replica())
-        {
+        if self.cluster.replicas.is_leader(&self.cluster.catalog.replica()) {
             return Some(self.outlook_here().await);
         }
         bson::deserialize_from_document(self.ask_leader(false).await?).ok()
@@ -264,8 +262,7 @@ impl Balancer {
     /// `None` also if this node leads the catalog.
     async fn ask_leader(&self, explains: bool) -> Option<Document> {
         let leader = self.cluster.catalog.replica().leader_node();
-        let leader = leader
-            .filter(|leader| *leader != self.cluster.node && self.cluster.catalog.has(Feature::CpuLoad))?;
+        let leader = leader.filter(|leader| *leader != self.cluster.node)?;
         match self.cluster.roster.ask_within(leader, PeerRequest::Balancer { explains }, LEADER_TIMEOUT).await
         {
             Ok(PeerReply::Status(answer)) => Some(answer),

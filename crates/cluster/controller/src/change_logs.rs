@@ -150,7 +150,7 @@ impl ChangeLogs {
                 &catalog,
                 now_ms.max(holds.older_than(Hold::LIFETIME_MS, reading) + Hold::LIFETIME_MS),
             );
-            if catalog.gate().check_change_logs().is_ok() && !catalog.cluster().is_read_only {
+            if !catalog.cluster().is_read_only {
                 let undos = Vec::from_iter(catalog.undos().running(now_ms));
                 let undone_ms = undos.iter().map(|undo| undo.since.millis() - 1).fold(i64::MAX, i64::min);
                 self.trim_logs(&catalog, aged_ms.min(held_ms).min(undone_ms), &undos).await;

@@ -78,9 +78,6 @@ impl Compactor {
         if node == self.cluster.node {
             return self.compact_here(request, interrupt).await.map_err(refused);
         }
-        if !self.cluster.catalog.has(Feature::Compact) {
-            return Err(PeerFailure::Unreachable("not all nodes of the cluster are upgraded".to_owned()));
-        }
         let reply = tokio::select! {
             biased;
             reply = self.cluster.peers.call(node, PeerRequest::Compact(request), ANSWER_TIMEOUT) => reply?,

@@ -31,11 +31,6 @@ impl Copies {
         Copies { cluster: Arc::clone(cluster), scrub: Arc::clone(scrub) }
     }
 
-    /// Whether all nodes understand a [`CopyRequest`].
-    pub(crate) fn may_ask(&self) -> bool {
-        self.cluster.catalog.has(Feature::SelfRepair)
-    }
-
     /// Asks a node, which may be this one. Fails with the reason why it has not answered.
     pub async fn ask(
         &self,

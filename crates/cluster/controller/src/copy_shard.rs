@@ -275,8 +275,7 @@ impl<'a> Copier<'a> {
     /// Registers with every target, and continues where the target with the least progress stopped.
     async fn ask_targets(&mut self, state: &ShardState) -> Result<()> {
         let reached = self.begin_run(state).await?;
-        let may_be_built = self.copies.cluster.catalog.has(Feature::IngestedTargets)
-            && reached.iter().any(|reached| reached.all_scanned);
+        let may_be_built = reached.iter().any(|reached| reached.all_scanned);
         if may_be_built && !self.reshard.caught_up.contains(&self.source.shard()) {
             self.update_definitions().await?;
         }
@@ -576,7 +575,6 @@ impl<'a> Copier<'a> {
         (self.copies.transfers.is_alone() || self.copies.has_tiny_pieces())
             && !is_capped
             && !state.has_buckets()
-            && self.copies.cluster.catalog.has(Feature::UnorderedScans)
     }
 
     /// Scans while pieces may overlap. Returns how far, when the targets have committed all of them.

@@ -123,16 +123,11 @@ impl Definitions {
         check_space_for_shards(&self.cluster)?;
         let uuid = self.cluster.ids.random_uuid();
         let command = |catalog: &Catalog| {
-            if options.concern_change_log() {
-                catalog.gate().check_change_logs()?;
-            }
-            if options.sorts_sources.is_some() && !catalog.uses_buckets(&options) {
-                let message = "psdbSortedSources needs a time series, and all nodes to run this release";
+            if options.sorts_sources.is_some() && options.time_series.is_none() {
+                let message = "psdbSortedSources needs a time series";
                 return Err(Error::new(Code::INVALID_OPTIONS, message));
             }
-            let (namespace, mut options, drops_seen) = (namespace.clone(), options.clone(), catalog.drops());
-            // Older releases accept this option and ignore it, so it must not begin to fail during their upgrade.
-            options.compressor.take_if(|_| !catalog.has(Feature::Compressors));
+            let (namespace, options, drops_seen) = (namespace.clone(), options.clone(), catalog.drops());
             let sharding = sharding.clone().map(Box::new);
             Ok(Command::CreateCollection { namespace, uuid, options, sharding, drops_seen }
                 .stamped(cx.stamp.as_ref()))
@@ -220,7 +215,7 @@ impl Definitions {
     /// `dropDatabase`. Succeeds if the database does not exist.
     pub async fn drop_database(&self, cx: &OperationContext, database: &str) -> Result<()> {
         let catalog = self.cluster.catalog.now().await?;
-        if catalog.gate().check_change_logs().is_ok() && !catalog.cluster().is_read_only {
+        if !catalog.cluster().is_read_only {
             return self.drop_database_at_once(cx, &catalog, database).await;
         }
         let collections = catalog.active().map(|record| &record.namespace);

@@ -215,7 +215,7 @@ pub(crate) async fn check_space_on(
 
 /// Records in the catalog which nodes lack space.
 pub(crate) async fn mark_space(cluster: &Cluster, catalog: &Catalog, loads: &Loads) -> Result<()> {
-    for (&node, load) in loads.iter().filter(|_| catalog.has(Feature::FullNodes)) {
+    for (&node, load) in loads {
         let lacks_space = !load.has_room;
         if catalog.node(node).is_some_and(|record| record.lacks_space != lacks_space) {
             cluster.catalog.change(Command::MarkSpace { node, lacks_space }).await?;

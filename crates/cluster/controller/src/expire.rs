@@ -164,7 +164,7 @@ impl Expiry {
     async fn add_missing_indexes(&self, catalog: &Catalog) {
         let cx = OperationContext::default();
         let expiring = catalog.active().filter(|record| record.options.expire_after_s.is_some());
-        for record in expiring.filter(|record| !catalog.uses_buckets(&record.options)) {
+        for record in expiring.filter(|record| record.options.time_series.is_none()) {
             let Some(series) = &record.options.time_series else { continue };
             let is_led = mapped_shards(record).iter().any(|shard_ref| self.cluster.replicas.leads(shard_ref));
             let is_indexed = live_indexes(record).any(|spec| is_by_time(spec, series));

@@ -44,9 +44,6 @@ pub(crate) async fn keep_clock_watched(cluster: &Cluster) {
 
 /// Whether at least half of the nodes that answer, with this one, have another time.
 async fn is_clock_contradicted(cluster: &Cluster) -> bool {
-    if !cluster.catalog.has(Feature::ComparedClocks) {
-        return false;
-    }
     let ask = |node| cluster.peers.call(node, PeerRequest::WallClock, ANSWER_TIMEOUT);
     let answers = join_all(cluster.roster.other_members().into_iter().map(ask)).await;
     let (own, mut margin) = (cluster.clock.state(), 1);

@@ -223,7 +223,7 @@ impl HealthMonitor {
                 report.map(PeerReply::Health).map_err(|_| "its replicas did not answer in time".to_owned())
             });
             let replies =
-                self.cluster.roster.ask_nodes(&survey::members(&catalog)?, PeerRequest::Health, here).await;
+                self.cluster.roster.ask_nodes(&survey::members(&catalog), PeerRequest::Health, here).await;
             // The second copy has all that was committed before the request.
             let Some(committed) =
                 catalog_commit(&replies).filter(|committed| *committed > applied && !is_repeated)
@@ -246,7 +246,7 @@ impl HealthMonitor {
     /// The reply to `psdbHealth`.
     pub async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
         let (catalog, replies, is_outdated) = self.ask_reports().await?;
-        let nodes = survey::members(&catalog)?;
+        let nodes = survey::members(&catalog);
         // Afterwards, so that a replica which has less than it has acknowledged has lost it.
         let held = self
             .ask_held(
@@ -318,9 +318,6 @@ impl HealthMonitor {
 
     /// The last entry of each running replica of these nodes. `None` if the cluster's version is too old to ask.
     async fn ask_held(&self, nodes: Vec<NodeId>) -> Option<BTreeMap<ReplicaId, LogIndex>> {
-        if !self.copies.may_ask() {
-            return None;
-        }
         let asked = nodes.into_iter().map(|node| self.copies.ask(node, CopyRequest::Held, ANSWER_TIMEOUT));
         let mut all = BTreeMap::new();
         for reply in join_all(asked).await {

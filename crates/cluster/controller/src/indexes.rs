@@ -96,10 +96,7 @@ impl Indexes {
             let command = |catalog: &Catalog| {
                 let record = catalog.collection(collection);
                 let record = record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"))?;
-                let (drops_seen, mut indexes) = (record.index_drops, indexes.to_vec());
-                if !catalog.has(Feature::ListedIndexOptions) {
-                    indexes.iter_mut().for_each(|index| index.options.listed = None);
-                }
+                let (drops_seen, indexes) = (record.index_drops, indexes.to_vec());
                 Ok(Command::AddIndexes { collection, drops_seen, indexes })
             };
             match self.cluster.catalog.change_seen(&command).await {

@@ -72,9 +72,8 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 }
 
 /// The load of this node: `hasRoom` and `roomBytes` on its disk, and the `shards` that it leads, each as
-/// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
-/// collections, each as `[id, scattered, targeted, slices]`, and from version 17 on its `vitals`, and after a shard's fields the node of a learner.
-/// From version 23 on, work ends with `same keys, same filters`, and there may be its `cpu` and `copySecondsLeft`.
+/// `[id, bytes, documents, operations, settled, stored bytes, complete copies]` and the node of a learner. Also its `vitals`, and the `work`
+/// of collections, each as `[id, scattered, targeted, slices, same keys, same filters]`. There may be its `cpu` and `copySecondsLeft`.
 /// A node with witnesses adds their `witnessLog`, and may be `erasing` some. `historiesErased` tells whether its files have no removed history.
 pub async fn loads_here(cluster: &Cluster) -> Document {
     let catalog = cluster.catalog.copy();
@@ -90,7 +89,7 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
         let Some((documents, bytes)) = replica_size(cluster, &replica).await else { continue };
         let learner = membership.learners.iter().find(|learner| !membership.is_witness(**learner));
         let learner = learner.and_then(|learner| membership.nodes.get(learner));
-        let learner = learner.filter(|_| catalog.has(Feature::Regions)).map(|node| long(node.get().into()));
+        let learner = learner.map(|node| long(node.get().into()));
         let fields = [
             long(replica.shard().get()),
             long(bytes),
@@ -108,29 +107,23 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
         doc! { "hasRoom": has_room, "roomBytes": room_bytes, "shards": shards },
         cluster.work.read(&catalog),
     );
-    if catalog.has(Feature::GatheredPrimaries) {
-        let each = work.iter().map(|(id, work)| {
-            [id.get(), work.scattered, work.targeted, work.slices, work.same_keys, work.same_filters]
-                .map(long)
-                .to_vec()
-        });
-        loads.insert("work", Vec::from_iter(each));
-    }
-    if catalog.has(Feature::SlowNodes) {
-        loads.insert("vitals", vitals::counted_here(cluster));
-    }
-    if catalog.has(Feature::CpuLoad) {
-        let cpu = cluster.host.cpu_report().and_then(|report| bson::serialize_to_bson(&report).ok());
-        loads.extend(cpu.map(|cpu| ("cpu".to_owned(), cpu)));
-        let tasks = cluster.host.scheduler().tasks().into_iter();
-        let copies = tasks.filter(|task| matches!(task.kind, Kind::Reshard | Kind::SnapshotSent));
-        loads.extend(
-            copies
-                .filter_map(|copy| copy.time_left)
-                .max()
-                .map(|time| ("copySecondsLeft".to_owned(), long(time.as_secs()))),
-        );
-    }
+    let each = work.iter().map(|(id, work)| {
+        [id.get(), work.scattered, work.targeted, work.slices, work.same_keys, work.same_filters]
+            .map(long)
+            .to_vec()
+    });
+    loads.insert("work", Vec::from_iter(each));
+    loads.insert("vitals", vitals::counted_here(cluster));
+    let cpu = cluster.host.cpu_report().and_then(|report| bson::serialize_to_bson(&report).ok());
+    loads.extend(cpu.map(|cpu| ("cpu".to_owned(), cpu)));
+    let tasks = cluster.host.scheduler().tasks().into_iter();
+    let copies = tasks.filter(|task| matches!(task.kind, Kind::Reshard | Kind::SnapshotSent));
+    loads.extend(
+        copies
+            .filter_map(|copy| copy.time_left)
+            .max()
+            .map(|time| ("copySecondsLeft".to_owned(), long(time.as_secs()))),
+    );
     let done = ErasureRequest::decode_all(&cluster.host.erased_histories().unwrap_or_default());
     loads.insert(
         "historiesErased",
@@ -181,7 +174,7 @@ async fn complete_copies(replica: &ShardHandle, placement: &ShardPlacement) -> u
     if is_complete { membership.copies().len() as u64 } else { 0 }
 }
 
-/// Parses a node's reply. Invalid shards are left out. Older programs send no sizes on disk and no copies.
+/// Parses a node's reply. Invalid shards are left out.
 fn loads_of(answer: &Document) -> ReportedNode {
     let shards = answer.get_array("shards").map(Vec::as_slice).unwrap_or_default();
     let load = |shard: &Bson| {
@@ -198,8 +191,8 @@ fn loads_of(answer: &Document) -> ReportedNode {
             shard: ShardId(number(0)?),
             load,
             is_settled: fields.get(4)?.as_bool()?,
-            stored_bytes: number(5).unwrap_or(load.bytes),
-            copies: number(6).unwrap_or(0),
+            stored_bytes: number(5)?,
+            copies: number(6)?,
         })
     };
     ReportedNode {

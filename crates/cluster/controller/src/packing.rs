@@ -60,7 +60,7 @@ pub(crate) async fn keep_packed(cluster: &Arc<Cluster>, service: &Arc<ShardServi
         let catalog = cluster.catalog.copy();
         if !known.replace(Arc::clone(&catalog)).is_some_and(|known| Arc::ptr_eq(&known, &catalog)) {
             series =
-                catalog.active().filter(|record| catalog.uses_buckets(&record.options)).cloned().collect();
+                catalog.active().filter(|record| record.options.time_series.is_some()).cloned().collect();
         }
         if series.is_empty() {
             continue;

@@ -41,11 +41,6 @@ pub async fn placement(
     let (database, mut catalog) = (request.database.as_deref(), cluster.catalog.now().await?);
     let former = catalog.policies().of_database(database);
     if let Some(policy) = &request.policy {
-        if !catalog.has(Feature::Regions) {
-            return Err(refused(
-                "a placement can be set once all nodes are upgraded to this release".to_owned(),
-            ));
-        }
         let policy = with_region(&catalog, policy, &former)?;
         check(&catalog, &policy)?;
         let changes = vec![catalog.policies().pinned(&policy, None).change(database)?];
@@ -91,7 +86,7 @@ pub async fn placement(
         "replicationFactor": i64::from(catalog.cluster().replication_factor),
         "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
         "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
-        "archivesAwaitUpgrade": !catalog.has(Feature::Confinement) && has_archive_outside(&catalog, &policy),
+
         "dropsToRelease": Vec::from_iter(released),
     };
     if catalog.policies().wants_witness(&policy) {
@@ -140,12 +135,6 @@ fn voters_of(catalog: &Catalog, nodes: &[NodeId]) -> Vec<NodeId> {
     voters
 }
 
-fn has_archive_outside(catalog: &Catalog, policy: &Policy) -> bool {
-    let members =
-        catalog.archives().flat_map(|record| record.all_shards()).flat_map(|shard| shard.all_members());
-    members.filter_map(|placed| catalog.node(placed.node)).any(|node| !policy.allows(&node.facts))
-}
-
 /// Whether a new policy lets replicas go where the former one did not.
 fn leaves_area(catalog: &Catalog, former: &Policy, new: &Policy) -> bool {
     let is_wider = new.only.is_none() || new.only == new.region && former.only != new.only;
@@ -160,9 +149,7 @@ fn with_region(catalog: &Catalog, given: &Policy, former: &Policy) -> Result<Pol
     let mut policy = given.clone();
     for area in policy.home.iter_mut().chain(&mut policy.only) {
         let is_label = catalog.nodes().any(|node| node.facts.is_in(area));
-        let Some((region, zone)) =
-            area.split_once('/').filter(|_| !is_label && catalog.has(Feature::Confinement))
-        else {
+        let Some((region, zone)) = area.split_once('/').filter(|_| !is_label) else {
             continue;
         };
         if policy.region.get_or_insert_with(|| region.to_owned()) != region {

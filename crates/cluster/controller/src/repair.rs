@@ -59,8 +59,6 @@ enum Prospect {
     NoMajority,
     /// The shard has no other replica.
     OnlyCopy,
-    /// Some nodes run a program that cannot replace replicas.
-    OldVersion,
 }
 
 impl Prospect {
@@ -69,9 +67,9 @@ impl Prospect {
         match self {
             Prospect::Led(_) | Prospect::Later => None,
             Prospect::OnlyCopy if is_catalog_current => Some(Duration::ZERO),
-            Prospect::OldVersion if is_catalog_current => Some(CONFIRMATION),
+
             Prospect::NoMajority => Some(CONFIRMATION),
-            Prospect::Unreachable(_) | Prospect::OnlyCopy | Prospect::OldVersion => Some(SILENCE_MAX),
+            Prospect::Unreachable(_) | Prospect::OnlyCopy => Some(SILENCE_MAX),
         }
     }
 }
@@ -214,9 +212,6 @@ impl Repair {
     async fn ask_members(&self, catalog: &Catalog, damaged: &[Damage]) -> Answers {
         let mut answers = Answers::default();
         answers.damaged.extend(damaged.iter().map(|damage| damage.name.replica));
-        if !catalog.has(Feature::SelfRepair) {
-            return answers;
-        }
         let mut asked: BTreeMap<NodeId, Vec<(ShardId, ReplicaId)>> = BTreeMap::new();
         for Damage { name, .. } in damaged {
             for node in catalog.placement(name.shard).iter().flat_map(|(_, at)| self.other_nodes(at)) {
@@ -272,12 +267,9 @@ fn rebuild_of_unborn(catalog: &Catalog, shard: ShardId) -> Option<Command> {
 }
 
 /// `others` are the other nodes on which the catalog has replicas of the shard.
-fn prospect(damage: &Damage, others: &[NodeId], version: ClusterVersion, answers: &Answers) -> Prospect {
+fn prospect(damage: &Damage, others: &[NodeId], answers: &Answers) -> Prospect {
     if others.is_empty() {
         return Prospect::OnlyCopy;
-    }
-    if !version.has(Feature::SelfRepair) {
-        return Prospect::OldVersion;
     }
     let running = answers.running.get(&damage.name.shard).map_or(&[][..], Vec::as_slice);
     let Some((_, newest)) = running.iter().max_by_key(|(_, report)| report.commit) else {
@@ -304,10 +296,7 @@ fn last_words(catalog: &Catalog, damage: &Damage, prospect: &Prospect) -> Fault 
                  replica. Only if they are gone for good, {RECOVER}"
             )
         }
-        Prospect::OldVersion => format!(
-            "replicas are rebuilt only when all nodes are upgraded. Upgrade them and start this node again, or start it \
-             with an empty data directory and --join. If the other nodes are gone for good, {RECOVER}"
-        ),
+
         Prospect::OnlyCopy => {
             format!("the shard has no other copy. Restore the data directory from a backup, or {RECOVER}")
         }
@@ -346,7 +335,7 @@ mod tests {
         };
         let name = KeyspaceName { shard, replica: ReplicaId(1), generation: Generation(1) };
         let damage = Damage { name, reason: String::new(), since: MonoTime::default(), is_set_aside: false };
-        prospect(&damage, &Vec::from_iter((2..=members).map(NodeId)), Feature::SelfRepair.since(), &answers)
+        prospect(&damage, &Vec::from_iter((2..=members).map(NodeId)), &answers)
     }
 
     #[test]

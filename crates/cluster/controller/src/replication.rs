@@ -30,14 +30,9 @@ pub struct ReplicationProgress {
     pub pending: usize,
 }
 
-/// Changes the factor, and returns before replicas were added or removed. Fails with `BadValue` (2) if it is out of range, and
-/// with `IllegalOperation` (20) during an upgrade.
+/// Changes the factor, and returns before replicas were added or removed. Fails with `BadValue` (2) if it is out of range.
 pub async fn set_replication_factor(cluster: &Cluster, factor: u32) -> Result<()> {
     let command = |catalog: &Catalog| {
-        if !catalog.has(Feature::ReplicationChanges) {
-            let message = "the replication factor can be changed once all nodes are upgraded to this release";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
         Ok(Command::SetReplicationFactor { factor, changes_seen: catalog.cluster().factor_changes })
     };
     cluster.catalog.change_seen(&command).await.map(drop)

@@ -93,10 +93,6 @@ impl Scrubber {
 
     /// The reply to `psdbScrub`: runs a pass on all nodes, and waits for them.
     pub async fn scrub_cluster(&self, cx: &OperationContext) -> Result<Document> {
-        if !self.copies.may_ask() {
-            let message = "a scrub cannot be requested until all nodes of the cluster are upgraded";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
         let catalog = self.cluster.catalog.copy();
         let scrub = async |node: &Arc<NodeRecord>| {
             let mut described = doc! { "node": &node.facts.name };
@@ -108,7 +104,7 @@ impl Scrubber {
             described
         };
         let mut asked: Vec<BoxFuture<'_, Document>> = Vec::new();
-        for node in survey::members(&catalog)? {
+        for node in survey::members(&catalog) {
             asked.push(Box::pin(scrub(node)));
         }
         let nodes = tokio::select! {

@@ -36,8 +36,7 @@ pub async fn keep_indexed(cluster: Arc<Cluster>) {
                 indexed.remove(&id);
             }
         }
-        let has_work = catalog.has(Feature::SearchSegments)
-            && (!indexed.is_empty() || cluster.search.segments.is_used());
+        let has_work = !indexed.is_empty() || cluster.search.segments.is_used();
         if has_work && Instant::now() >= next_round {
             let ((running, ended), node, indexed) =
                 (oneshot::channel::<()>(), Arc::clone(&cluster), indexed.clone());

@@ -127,7 +127,7 @@ impl Resharding {
     pub async fn shard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()> {
         let fields = key_fields(&request.key)?;
         check_count(request.shards)?;
-        self.check_supported(&request).await?;
+
         if self.cluster.names.collection(&request.namespace).await?.is_none()
             && self.create_sharded(cx, &request, fields.clone()).await?
             && request.unique_ids != Some(true)
@@ -152,15 +152,6 @@ impl Resharding {
             .await?;
         }
         self.waive_unique_ids(cx, &request, &record).await
-    }
-
-    /// Fails with `IllegalOperation` (20) while a node does not know an option of the request.
-    async fn check_supported(&self, request: &ShardRequest) -> Result<()> {
-        if request.unique_ids == Some(true) && !self.cluster.catalog.now().await?.has(Feature::UniqueIds) {
-            let message = "uniqueIds needs all nodes to run this release: upgrade the others first";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        Ok(())
     }
 
     /// Obeys `uniqueIds: true`. This precedes the reshard, so that its targets have the rule from their first write on.
@@ -216,8 +207,7 @@ impl Resharding {
             .create_collection(cx, &request.namespace, CollectionOptions::default(), Some(sharding))
             .await
         {
-            // The second is for a cluster with a node of an older release, which creates one shard and divides it.
-            Err(error) if matches!(error.code, Code::NAMESPACE_EXISTS | Code::ILLEGAL_OPERATION) => Ok(false),
+            Err(error) if error.code == Code::NAMESPACE_EXISTS => Ok(false),
             created => created.map(|_| true),
         }
     }
@@ -227,7 +217,7 @@ impl Resharding {
     pub async fn reshard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()> {
         let fields = key_fields(&request.key)?;
         check_count(request.shards)?;
-        self.check_supported(&request).await?;
+
         let record = self.cluster.names.existing(&request.namespace).await?;
         check_sharded(&record)?;
         self.require_unique_ids(cx, &request, &record).await?;
@@ -270,8 +260,7 @@ impl Resharding {
                     let plan = ReshardPlan::of_key(record, sources, targets);
                     // Splits need not place the documents anew.
                     let splits = ReshardPlan { shard_key: record.shard_key.clone(), ..plan.clone() };
-                    let may_split = catalog.has(Feature::ParallelSplits) && record.has_settled_placement();
-                    if may_split && splits.only_splits(record) { splits } else { plan }
+                    if record.has_settled_placement() && splits.only_splits(record) { splits } else { plan }
                 }
             };
             Ok(ReshardPlan { shards_min: Some(least), ..plan })

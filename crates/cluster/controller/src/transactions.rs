@@ -146,8 +146,7 @@ impl Resolver {
         record: &CollectionRecord,
         placement: &ShardPlacement,
     ) -> Removal {
-        let has_transactions = self.cluster.catalog.has(Feature::SnapshotReads)
-            && !self.cluster.host.has_bug(Bug::RemoveWithCommitRecord);
+        let has_transactions = !self.cluster.host.has_bug(Bug::RemoveWithCommitRecord);
         let replica = self.cluster.host.shard(placement.shard);
         let must_tell = record.must_close(placement.shard) || record.must_archive(placement.shard);
         let Some(replica) = replica.filter(|_| has_transactions && must_tell) else {

@@ -52,7 +52,6 @@ impl Backups {
 
     /// See `router::BackupBackend::definitions`.
     pub async fn definitions(&self, cx: &OperationContext, is_whole: bool) -> Result<CursorReply> {
-        self.cluster.catalog.copy().gate().check_backups()?;
         let counted = match is_whole {
             true => Some(self.transactions.at_read_time(&at_snapshot(cx)).await?),
             false => None,
@@ -140,7 +139,7 @@ impl Backups {
     /// See `router::BackupBackend::hold`.
     pub async fn hold(&self, hold: Hold) -> Result<i64> {
         let catalog = self.cluster.catalog.now().await?;
-        catalog.gate().check_backups()?;
+
         let hold = Hold { renewed: self.cluster.clock.now(), ..hold };
         self.cluster.catalog.change_settings(catalog.holds().renew(&hold)?).await?;
         Ok(unlogged_version(&catalog))

@@ -173,7 +173,7 @@ impl ReadTimes {
     /// A time that is later than every write acknowledged before the call.
     pub(crate) async fn choose(&self, cx: &OperationContext, purpose: Purpose<'_>) -> Result<Arc<ReadTime>> {
         let chosen = match purpose {
-            Purpose::Operation(record) if self.cluster.catalog.has(Feature::CollectionSnapshots) => {
+            Purpose::Operation(record) => {
                 return self.share(cx, &self.choices_of(record.id), purpose).await;
             }
             Purpose::Read => {
@@ -249,10 +249,6 @@ impl ReadTimes {
             let began = self.cluster.clock.monotonic();
             cx.check(began)?;
             let catalog = self.cluster.catalog.copy();
-            if !catalog.has(Feature::SnapshotReads) {
-                let message = "read concern level snapshot needs a newer version of the cluster: upgrade all nodes first";
-                return Err(Error::new(Code::INVALID_OPTIONS, message));
-            }
             nodes.insert(self.cluster.node);
             let needed = |absent: &BTreeSet<NodeId>| match purpose {
                 Purpose::Operation(record) => ShardNodes::of([record]).needed(absent),
@@ -344,10 +340,7 @@ impl ReadTimes {
         at: &'t ReadTime,
     ) -> Result<Option<&'t Arc<Catalog>>> {
         let read = self.cluster.snapshots.catalog_at(cx, at);
-        match self.cluster.catalog.has(Feature::CollectionSnapshots) {
-            true => self.cluster.catalog.while_reachable(read).await.transpose(),
-            false => read.await.map(Some),
-        }
+        self.cluster.catalog.while_reachable(read).await.transpose()
     }
 
     /// This node's copy of the catalog at a time, if it is closed ahead, or has the whole logs of a majority that has promised the time. Whatever

@@ -25,13 +25,11 @@ use self::quotes::Sources;
 
 /// The version that [`EntryBuilder`] writes.
 pub const VERSION: u8 = 1;
-/// The version of an entry whose changes are compressed. Nodes read it from `Feature::SelfRepair` on.
+/// The version of an entry whose changes are compressed.
 const COMPRESSED: u8 = 2;
-/// The version of an entry with `quotes`, which ends with the size that it would have without them. Nodes read it from the cluster
-/// version with `Feature::Quotes` on.
+/// The version of an entry with `quotes`, which ends with the size that it would have without them.
 const QUOTING: u8 = 3;
-/// The same with a [`Delta`]. The size of the values that its deltas stand for precedes the other one. Nodes read it from
-/// `Feature::Deltas` on.
+/// The same with a [`Delta`]. The size of the values that its deltas stand for precedes the other one.
 const WITH_DELTAS: u8 = 4;
 /// Largest entry that can be sent. The rest of its message is left to the others in its frame.
 pub const SENDABLE_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - 4 * PEER_FRAME_BYTES;
@@ -43,7 +41,7 @@ const CHECKSUM_END: usize = 1 + 4;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const PUT_WITH_QUOTES: u8 = 3;
-/// Nodes read it from `Feature::RangeDeletes` on. An empty end stands for none.
+///  An empty end stands for none.
 const DELETE_RANGE: u8 = 4;
 const PUT_DELTA: u8 = 5;
 /// So many bytes that are rebuilt in memory count as one that is read from the Raft log.

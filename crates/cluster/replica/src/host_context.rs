@@ -198,12 +198,6 @@ impl HostContext {
         Error::new(Code::STALE_CONFIG, format!("shard {shard} is not served by this node any more"))
     }
 
-    /// A form of an entry above [`crate::entry::SENDABLE_BYTES_MAX`] that can be sent, if there is one.
-    pub(crate) fn compress(&self, data: &[u8]) -> Option<Vec<u8>> {
-        let is_readable = self.cluster_version.get().has(Feature::SelfRepair);
-        is_readable.then(|| crate::entry::compress(data)).flatten()
-    }
-
     /// What the Raft logs have kept for other replicas at the last flush.
     pub(crate) fn kept(&self) -> LogAmount {
         let HostMetrics { kept_entries, kept_bytes, .. } = self.metrics.as_ref();

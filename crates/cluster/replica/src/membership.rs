@@ -14,7 +14,7 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, Conf
 use storage::Fault;
 
 const VERSION: u8 = 2;
-/// The version of a membership with witnesses, which follow the nodes. Nodes read it from `Feature::Witnesses` on.
+/// The version of a membership with witnesses, which follow the nodes.
 const WITH_WITNESSES: u8 = 3;
 
 /// The key of the membership at the applied index of the keyspace. The keys of state machines begin with larger bytes.

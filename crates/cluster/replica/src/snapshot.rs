@@ -80,20 +80,18 @@ pub(crate) struct Attempt {
     pub(crate) is_outdated: AtomicBool,
     /// Set by the owner loop when nothing more may be sent: the receiver has left the group, or the sender's replica has ended.
     pub(crate) is_cancelled: watch::Sender<bool>,
-    /// Whether the receiver can take blocks.
-    has_blocks: bool,
+
     /// Whether it has more than one chunk of blocks.
     is_worth_resuming: AtomicBool,
 }
 
 impl Attempt {
-    pub(crate) fn new(task: Task, has_blocks: bool) -> Attempt {
+    pub(crate) fn new(task: Task) -> Attempt {
         Attempt {
             task,
             has_ended: false.into(),
             is_outdated: false.into(),
             is_cancelled: watch::Sender::new(false),
-            has_blocks,
             is_worth_resuming: false.into(),
         }
     }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::versions::{ClusterVersion, SUPPORTED, Versions};
 use base::{BootId, NodeId};
 use catalog::Catalog;
 use minicbor::{Decode, Encode};
@@ -135,7 +136,16 @@ impl Fence {
         let (history, seen) = (Some(started.keeper.history()), started.keeper.mark_of(hello.to));
         let histories = started.keeper.peer_histories();
         let (peer_histories, has_leader) = (Some(histories), Some(started.local.has_leader()));
-        Hello { history, seen, recoveries: started.recoveries(), peer_histories, has_leader, ..hello }
+        let versions = Versions { min: started.required_version(), ..hello.versions };
+        Hello {
+            versions,
+            history,
+            seen,
+            recoveries: started.recoveries(),
+            peer_histories,
+            has_leader,
+            ..hello
+        }
     }
 
     /// The counts that accompany a frame or a ping of this node: that of the last append, and that of all writes.
@@ -151,6 +161,11 @@ impl Fence {
         let Some(started) = self.started() else { return Ok(Admitted::default()) };
         let (own, from) = (started.name_of(hello.to), hello.node);
         let name = started.name_of(from);
+        if hello.versions.end_before(started.required_version()) {
+            return Err(Status::failed_precondition(format!(
+                "{name} runs a release that is too old for {own}: stop it, and upgrade it"
+            )));
+        }
         if is_authenticated {
             let recoveries = hello.recoveries.clone().map(Refusal::Recoveries);
             recoveries.iter().for_each(|recoveries| started.consider(from, recoveries));
@@ -208,6 +223,11 @@ impl Fence {
 impl Started {
     fn name_of(&self, node: NodeId) -> String {
         self.local.catalog().map_or_else(|| Catalog::unnamed(node), |catalog| catalog.name_of(node))
+    }
+
+    /// What other nodes must support. The last release would send old messages in an older cluster, so it must not take part there.
+    fn required_version(&self) -> ClusterVersion {
+        self.local.catalog().map_or(SUPPORTED.min, |catalog| catalog.cluster().version.required())
     }
 
     fn recoveries(&self) -> Option<Vec<i64>> {

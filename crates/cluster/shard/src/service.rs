@@ -286,7 +286,7 @@ impl ShardService {
             OperationReply::FindAndModify(reply) => reply.value.as_slice(),
             _ => return Ok(()),
         };
-        let levels = 2 * self.cluster.catalog.nesting().stored;
+        let levels = 2 * base::limits::NESTING_MAX;
         match documents.iter().any(|document| is_deeper_than(document.as_raw(), levels)) {
             true => Err(Error::new(Code::OVERFLOW, format!("a result nests more than {levels} levels deep"))),
             false => Ok(()),

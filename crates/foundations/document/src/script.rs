@@ -21,9 +21,6 @@ const BATCH_BYTES: usize = 256 * 1024;
 
 /// Runs the scripts of a node.
 pub trait ScriptHost: Debug + Send + Sync {
-    /// Whether all nodes of the cluster know scripts.
-    fn is_ready(&self) -> bool;
-
     /// Blocks until the first calls have run, at least one, and returns their outcomes. Only the last outcome can be an error. Fails
     /// as a whole if the operation is cancelled, or if the engine is lost.
     fn run(
@@ -64,9 +61,7 @@ impl Scripts {
     /// Fails with `code` unless the operator or command with this name is allowed.
     pub fn check(&self, name: &str, code: Code) -> Result<()> {
         let reason = match self {
-            Scripts::Analysed => return Ok(()),
-            Scripts::Hosted(host, _) if host.is_ready() => return Ok(()),
-            Scripts::Hosted(..) => "which needs cluster version 24. Upgrade all nodes first",
+            Scripts::Analysed | Scripts::Hosted(..) => return Ok(()),
             Scripts::Forbidden => "which is not allowed in this context",
             Scripts::Disabled => {
                 "which is turned off. Start every node with --javascript, or as mongod without --noscripting"

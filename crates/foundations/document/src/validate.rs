@@ -62,13 +62,13 @@ fn has_deeper_field(document: RawDoc<'_>, levels: usize) -> bool {
     })
 }
 
-/// Fails with `Overflow` (15) if a valid document has more than `levels` levels, so that it cannot be inserted.
+/// Fails with `Overflow` (15) if a valid document nests too deeply to be stored.
 #[inline]
-pub fn check_inserted_nesting(document: RawDoc<'_>, levels: usize) -> Result<()> {
-    match is_deeper_than(document, levels) {
+pub fn check_inserted_nesting(document: RawDoc<'_>) -> Result<()> {
+    match is_deeper_than(document, limits::NESTING_MAX) {
         true => Err(Error::new(
             Code::OVERFLOW,
-            format!("cannot insert document because it exceeds {levels} levels of nesting"),
+            format!("cannot insert document because it exceeds {} levels of nesting", limits::NESTING_MAX),
         )),
         false => Ok(()),
     }

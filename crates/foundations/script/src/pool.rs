@@ -72,8 +72,6 @@ pub struct PoolOptions {
     pub memory: MemoryBudget,
     /// Whether clients must sign in. Otherwise they all count as one user.
     pub has_users: bool,
-    /// Tells whether all nodes of the cluster know scripts.
-    pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// Runs scripts in child processes of this program.
@@ -305,10 +303,6 @@ fn watch(state: &Mutex<State>) {
 }
 
 impl ScriptHost for Pool {
-    fn is_ready(&self) -> bool {
-        (self.options.is_ready)()
-    }
-
     fn run(
         &self,
         caller: Caller,

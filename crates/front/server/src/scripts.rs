@@ -11,9 +11,7 @@ use crate::options::Settings;
 /// Must be called before the router gets requests. Like the memory budget, the pool is never freed.
 pub(crate) fn host(router: &Arc<Router>, settings: &Settings, memory: MemoryBudget) {
     if settings.javascript {
-        let asked = Arc::downgrade(router);
-        let is_ready = Box::new(move || asked.upgrade().is_some_and(|router| router.knows_scripts()));
-        let pool = Pool::new(PoolOptions { memory, has_users: settings.auth, is_ready });
+        let pool = Pool::new(PoolOptions { memory, has_users: settings.auth });
         router.set_script_host(Box::leak(Box::new(pool)));
     }
 }

@@ -484,13 +484,7 @@ pub enum Command {
         /// The key of the other archive.
         archive: String,
     },
-    /// Before the cluster's version 20: creates the general archive, unless it exists.
-    CreateArchive,
-    /// The same for the collections that must stay in an area. Since the cluster's version 17.
-    CreateArchiveIn {
-        /// The region or zone.
-        area: String,
-    },
+
     /// Reports that the log of an ended shard is in the archive, or was discarded. Its replicas can be removed.
     LogArchived {
         /// The shard.
@@ -516,16 +510,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         large: Vec<CollectionId>,
     },
-    /// Brings kept collections back, all or none. Has no effect if it was already done. Fails with `NamespaceNotFound` if one is no longer
-    /// kept, with `NamespaceExists` if a name is taken, and with `WriteConflict` as `CreateCollection` does.
-    RestoreCollections {
-        /// The collections.
-        restores: Vec<Restore>,
-        /// See `CreateCollection`.
-        drops_seen: u64,
-        /// See `RenameCollection`.
-        token: u64,
-    },
+
     /// Lets the replicas of a kept collection be removed. Has no effect unless it is kept since this drop.
     ReleaseCollection {
         /// The collection.
@@ -596,19 +581,6 @@ pub struct Rearrangement {
     /// The collections that get old documents by a merge. They no longer count as young, so a drop keeps them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aged: Vec<CollectionId>,
-}
-
-/// How a kept collection is brought back before the cluster's version 21.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Restore {
-    /// The collection.
-    pub collection: CollectionId,
-    /// The name that it gets.
-    pub to: Namespace,
-    /// The collection that has this name. It is dropped and kept, unless `holder_to` renames it.
-    pub holder: Option<CollectionId>,
-    /// The holder's new name.
-    pub holder_to: Option<Namespace>,
 }
 
 /// The shards of a new collection.

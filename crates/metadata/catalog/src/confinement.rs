@@ -44,12 +44,7 @@ impl Catalog {
 impl<'c> Confinement<'c> {
     /// Whether the collection is an archive that is being replaced. Nobody knows the databases in those of earlier versions.
     pub fn is_outdated_archive(self, record: &CollectionRecord) -> bool {
-        record.is_archive()
-            && record
-                .log
-                .archive
-                .as_ref()
-                .map_or(self.catalog.has(Feature::Confinement), |archive| archive.is_outdated)
+        record.is_archive() && record.log.archive.as_ref().is_none_or(|archive| archive.is_outdated)
     }
 
     /// The present policies of the databases whose events an outdated archive may have. Empty for any other collection.

@@ -10,7 +10,7 @@ mod implicit;
 mod index_rules;
 mod indexes;
 mod join;
-mod legacy;
+
 mod load_split;
 mod log;
 mod nodes;
@@ -72,9 +72,7 @@ impl Catalog {
             Command::DropCollection { collection } => {
                 drops::drop_collection(self, &mut batch, *collection, occasion)
             }
-            Command::RestoreCollections { restores, drops_seen, token } => {
-                rearrange::restore_collections(self, &mut batch, restores, (*drops_seen, *token), occasion)?
-            }
+
             Command::FenceCollections { collections, token } => {
                 rearrange::fence_collections(self, &mut batch, collections, *token)?
             }
@@ -178,8 +176,7 @@ impl Catalog {
             Command::HandOverSessions { handover, sessions } => {
                 handovers::complete(self, &mut batch, handover, sessions, time)
             }
-            Command::CreateArchive => confinement::create_archive(self, &mut batch, None)?,
-            Command::CreateArchiveIn { area } => confinement::create_archive(self, &mut batch, Some(area))?,
+
             Command::OpenArchive { database } => confinement::open_archive(self, &mut batch, database)?,
             Command::LogArchived { shard, area, .. } => {
                 log::log_archived(self, &mut batch, *shard, area.as_deref())?

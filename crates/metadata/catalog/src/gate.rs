@@ -5,7 +5,6 @@
 use base::versions::{ClusterVersion, Feature, Versions};
 use base::{Code, Error, Result};
 
-use crate::settings::{APPROXIMATE_VECTOR_SEARCH, HISTORY_ENABLED};
 use crate::{Catalog, SettingChange, migration};
 
 /// Refuses what the version of the cluster does not allow.
@@ -25,10 +24,10 @@ impl VersionGate {
     /// Fails with `InvalidOptions` (72) when a program cannot take part in the cluster at its version.
     pub fn check_supports(self, supported: Versions) -> Result<()> {
         let version = self.version;
-        if supported.contain(version) {
+        if supported.contain(version.required()) {
             return Ok(());
         }
-        let advice = match supported.end_before(version) {
+        let advice = match supported.end_before(version.required()) {
             true => "install a newer release on this node",
             false => "first upgrade all nodes to a release in between",
         };
@@ -39,50 +38,11 @@ impl VersionGate {
 
     /// Fails if a node would ignore one of the changes. The proposer checks this, because the leader may be that node.
     pub fn check_settings(self, changes: &[SettingChange]) -> Result<()> {
-        if changes.iter().any(|change| change.name == HISTORY_ENABLED.name) {
-            self.check_history()?;
-        }
         if changes.iter().any(|change| change.name.starts_with(migration::SETTING) && change.value.is_some())
         {
             self.require(Feature::MigrationTargets, "migrations")?;
         }
-        match changes.iter().any(|change| change.name == APPROXIMATE_VECTOR_SEARCH.name) {
-            true => self.check_search_segments(),
-            false => Ok(()),
-        }
-    }
-
-    /// Fails when a node of the cluster runs an older release, which would ignore holds.
-    pub fn check_backups(self) -> Result<()> {
-        self.require(Feature::Backups, "backups")
-    }
-
-    /// Fails when a node of the cluster runs an older release, which keeps no history.
-    pub fn check_history(self) -> Result<()> {
-        let message = "the history needs all nodes to run this release: upgrade the others first";
-        self.version
-            .has(Feature::History)
-            .then_some(())
-            .ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))
-    }
-
-    /// Fails when a node of the cluster runs an older release, which has no change logs.
-    pub fn check_change_logs(self) -> Result<()> {
-        self.require(Feature::ChangeLog, "change streams and their options")
-    }
-
-    /// Fails with `IllegalOperation` (20) while a node does not know placement keys.
-    pub fn check_placement_keys(self) -> Result<()> {
-        self.require(Feature::PlacementKeys, "placement keys")
-    }
-
-    pub(crate) fn check_search_segments(self) -> Result<()> {
-        self.require(Feature::SearchSegments, "full-text and approximate search")
-    }
-
-    /// Fails when a node of the cluster runs an older release, which would ignore the options of collections.
-    pub(crate) fn check_collection_options(self) -> Result<()> {
-        self.require(Feature::CollectionOptions, "options and new names of collections")
+        Ok(())
     }
 
     /// Fails with `IllegalOperation` (20) without the feature. `things` is a plural.

@@ -126,8 +126,7 @@ mod tests {
     #[test]
     fn the_oldest_live_hold_counts_and_their_number_is_limited() {
         let mut catalog = Catalog::default();
-        catalog.cluster =
-            ClusterRecord { version: Feature::Backups.since(), ..ClusterRecord::default() }.into();
+
         let at = Timestamp::from_millis;
         for number in 1..=20 {
             let (id, location) = (format!("{number}"), format!("/backups/{}", number % 2));

@@ -53,7 +53,7 @@ pub mod placement;
 mod evaluate;
 
 pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
-pub use command::{Command, Rearrangement, Reply, ReshardStep, Restore, Sharding};
+pub use command::{Command, Rearrangement, Reply, ReshardStep, Sharding};
 pub use compressor::CompressorName;
 pub use evaluate::{
     DamagedCatalog, NewIds, apply_logged, check_search_indexes, possible_builders, recover, trim_log,

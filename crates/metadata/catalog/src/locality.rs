@@ -75,7 +75,7 @@ impl Locality {
         let (mut zones, mut regions) = (BTreeMap::new(), BTreeMap::new());
         let members = catalog.nodes().filter(|node| node.is_member());
         let localities = members.map(|node| {
-            let region = node.facts.label(Domain::Region).filter(|_| catalog.has(Feature::Regions));
+            let region = node.facts.label(Domain::Region);
             let zone = node.facts.label(Domain::Zone);
             let zone = zone.map_or(node.id, |zone| *zones.entry((region, zone)).or_insert(node.id));
             (node.id, Locality { zone, region: *regions.entry(region).or_insert(node.id) })

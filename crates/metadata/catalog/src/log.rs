@@ -169,17 +169,9 @@ impl Definition {
 }
 
 impl DefinitionChange {
-    pub(crate) fn of_view(
-        namespace: Namespace,
-        existed: bool,
-        now: Option<&ViewRecord>,
-        version: ClusterVersion,
-    ) -> DefinitionChange {
+    pub(crate) fn of_view(namespace: Namespace, existed: bool, now: Option<&ViewRecord>) -> DefinitionChange {
         let options = now.map(|view| {
-            let mut options = view.options();
-            if !version.has(Feature::Backups) {
-                options.remove("collation");
-            }
+            let options = view.options();
             let whole = DocBuf::encode(&options);
             // A pipeline near the limits of a document must not make the record unreadable.
             let whole = whole.and_then(|whole| document::validate::into_document(whole.into_bytes()));

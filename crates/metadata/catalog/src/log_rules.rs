@@ -25,24 +25,18 @@ impl Catalog {
 impl LogRules<'_> {
     /// Whether collections have change logs, unless their options say otherwise.
     pub fn is_on(self) -> bool {
-        self.catalog.has(Feature::ChangeLog) && self.catalog.settings().flag(CHANGE_LOG_ENABLED)
+        self.catalog.settings().flag(CHANGE_LOG_ENABLED)
     }
 
     /// Whether statements get stamps.
     pub fn keeps_history(self) -> bool {
         let settings = self.catalog.settings();
-        self.catalog.has(Feature::History)
-            && settings.flag(HISTORY_ENABLED)
-            && settings.flag(CHANGE_LOG_ENABLED)
+        settings.flag(HISTORY_ENABLED) && settings.flag(CHANGE_LOG_ENABLED)
     }
 
     /// Whether the writes of a collection should have events.
     pub fn wants_log(self, record: &CollectionRecord) -> bool {
-        let options = &record.options;
-        self.is_on()
-            && !options.skips_change_log
-            && (options.time_series.is_none() || self.catalog.has(Feature::Backups))
-            && !record.is_archive()
+        self.is_on() && !record.options.skips_change_log && !record.is_archive()
     }
 
     /// Whether a collection's log still has to be switched, or its shards have not adopted that.
@@ -55,7 +49,7 @@ impl LogRules<'_> {
     pub fn must_trim(self, until: Timestamp) -> bool {
         match self.catalog.log_head() {
             Some(head) => head.bytes > BYTES_MAX || head.bytes > 0 && head.oldest <= until,
-            None => self.catalog.has(Feature::ChangeLog) && !self.catalog.cluster.is_read_only,
+            None => !self.catalog.cluster.is_read_only,
         }
     }
 }

@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn names_wait_for_the_upgrade_of_all_nodes() {
-        let gate = catalog_with(Feature::Backups).gate();
+        let gate = Catalog::default().gate();
         assert!(gate.check_settings(&replacement(&["shop.orders".to_owned()])).is_err());
         assert_eq!(gate.check_settings(&replacement(&[])), Ok(()));
     }

@@ -89,7 +89,7 @@ impl Policy {
         catalog: &Catalog,
         nodes: &[&NodeRecord],
     ) -> Option<BTreeSet<NodeId>> {
-        if !self.has_area() || !catalog.has(Feature::FullQuorums) {
+        if !self.has_area() {
             return None;
         }
         let localities = Locality::of_all(catalog);

@@ -89,7 +89,7 @@ impl Catalog {
         }
         if let Some(factor) = factor {
             let cluster = Arc::make_mut(&mut next.cluster);
-            (cluster.replication_factor, cluster.has_witnesses) = (factor, self.has(Feature::Witnesses));
+            (cluster.replication_factor, cluster.has_witnesses) = (factor, true);
         }
         let own = self.policies().all().filter_map(|(database, _)| database.map(Some));
         let losses = [None].into_iter().chain(own).filter_map(|database| {

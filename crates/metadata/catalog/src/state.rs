@@ -162,7 +162,7 @@ impl Catalog {
 
     /// The compressor of a shard's new blocks: that of its collection, or else that of the cluster.
     pub fn compressor(&self, shard: ShardId) -> storage::Compressor {
-        let placed = self.placement(shard).filter(|_| self.has(Feature::Compressors));
+        let placed = self.placement(shard);
         let name = placed
             .map(|(record, _)| record.options.compressor.unwrap_or_else(|| self.settings().compressor()));
         name.unwrap_or_default().compressor()
@@ -366,13 +366,14 @@ impl Catalog {
 
     /// The newest version that every node of the cluster supports.
     pub fn supported_version(&self) -> ClusterVersion {
-        let members = self.nodes.values().filter(|node| node.is_member());
-        Versions::newest_common(members.map(|node| node.facts.versions))
+        Versions::newest_common(self.deciding_versions().map(|facts| facts.versions))
     }
 
-    /// Whether new shards of a collection with these options have buckets.
-    pub fn uses_buckets(&self, options: &CollectionOptions) -> bool {
-        options.time_series.is_some() && self.has(Feature::SeriesBuckets)
+    /// The members whose programs the version must wait for. In an outdated cluster, those with an old program cannot return without an upgrade.
+    pub(crate) fn deciding_versions(&self) -> impl Iterator<Item = &crate::NodeFacts> {
+        let members = self.nodes.values().filter(|node| node.is_member()).map(|node| &node.facts);
+        let version = self.cluster.version;
+        members.filter(move |facts| !version.is_outdated() || facts.versions.contain(version.required()))
     }
 
     /// Whom the nodes trust.

@@ -1,10 +1,8 @@
 //! Whom the nodes of a cluster trust: its certificate authority, and the invitations for new nodes.
 //!
-//! The catalog has them once the cluster has [`AccessControl`]. Every node has the whole catalog, and so can issue
+//! Every node has the whole catalog, and so can issue
 //! certificates to itself and to nodes that join. Always holds: at most two authorities are trusted at a time, and the
 //! newer one signs. Keys are never shown. The secret of an invitation is not stored, only its hash.
-//!
-//! [`AccessControl`]: base::versions::Feature::AccessControl
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -21,14 +21,11 @@ const MANY: usize = 5;
 /// The most voters that the catalog may have. It survives the loss of as many nodes as a shard does, and needs no vote of a node that
 /// is being drained. It does without two more voters if they would give one zone or region a majority.
 pub fn count(catalog: &Catalog) -> usize {
-    if !catalog.has(Feature::ReplicationChanges) {
-        return FEW;
-    }
     let staying = catalog.nodes().filter(|node| node.is_member() && node.state == NodeState::InUse);
     let staying = Vec::from_iter(staying.map(AsRef::as_ref));
     let least = staying.len().clamp(1, FEW.max(catalog.cluster().replication_factor as usize));
     let storing = staying.iter().filter(|node| node.facts.storage).count();
-    if least >= MANY || storing < MANY || !catalog.has(Feature::Regions) {
+    if least >= MANY || storing < MANY {
         return least;
     }
     if home_site(catalog)
@@ -69,7 +66,7 @@ pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
         let only_new = new.next().filter(|_| new.next().is_none());
         chosen.contains(&node.id) || only_new.filter(may_have_stand_in).is_some_and(replaces)
     };
-    let is_fit = |node: &NodeRecord| node.may_vote() && (!catalog.has(Feature::Regions) || fits(node));
+    let is_fit = |node: &NodeRecord| node.may_vote() && fits(node);
     catalog.nodes().filter(|node| !is_fit(node)).map(|node| node.id).collect()
 }
 

@@ -22,7 +22,7 @@ const IN_INDEX: u8 = 2;
 const IN_UNION: u8 = 3;
 const IN_SORT: u8 = 4;
 const IN_INSERTIONS: u8 = 5;
-/// Like `IN_INDEX` and `IN_UNION`, with a [`Choice`] after each index. Only with `Feature::ChosenBounds`.
+/// Like `IN_INDEX` and `IN_UNION`, with a [`Choice`] after each index.
 const IN_CHOSEN_INDEX: u8 = 6;
 const IN_CHOSEN_UNION: u8 = 7;
 /// In place of the number of a preferred condition.

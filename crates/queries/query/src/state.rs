@@ -271,9 +271,8 @@ impl ShardIndex {
     }
 
     /// Sets [`ShardIndex::marks_names`] of a new index.
-    pub(crate) fn begin_marks(&mut self, version: ClusterVersion) {
-        self.marks_names = version.has(Feature::ChosenBounds)
-            && self.spec.properties().any(|properties| properties.has_many_paths);
+    pub(crate) fn begin_marks(&mut self) {
+        self.marks_names = self.spec.properties().any(|properties| properties.has_many_paths);
     }
 
     /// Whether a wildcard may have entries of fields with a dot in their names.
@@ -308,19 +307,6 @@ impl ShardState {
             state.layout = if birth.has_buckets { Layout::Buckets } else { Layout::Documents };
         }
         state
-    }
-
-    /// Records only that a wildcard has arrays, and not where. `validate` of an earlier release expects that.
-    pub(crate) fn forget_array_marks(&mut self) {
-        for position in 0..self.indexes.len() {
-            let ShardIndex { spec, multikey, .. } = &self.indexes[position];
-            let marked = spec.key.iter().zip(multikey).position(|((_, kind), marks)| {
-                kind.properties().has_many_paths && marks.iter().any(|mark| *mark != ARRAYS_ANYWHERE)
-            });
-            if let Some(field) = marked {
-                Arc::make_mut(&mut self.indexes)[position].multikey[field] = vec![ARRAYS_ANYWHERE];
-            }
-        }
     }
 
     /// The state of a new shard that owns every hash.

@@ -108,7 +108,6 @@ fn trees_agree_with_the_scripts() {
             let given = given.get_array("stages")?;
             let parsed = document::pipeline::Pipeline::parse(given, &variables)?;
             let tree = query::tree::LogicalPlan::new(Some(Box::default()), given, parsed, None)
-                .for_version(base::versions::Feature::PackedGroups.since())
                 .optimized(&variables)?;
             Ok(tree.describe().join("\n  "))
         }

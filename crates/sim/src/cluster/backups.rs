@@ -107,9 +107,6 @@ impl Backups {
 
     /// Completes the backup, and compares it with the snapshots.
     pub(super) async fn check(&mut self) {
-        if check::catalog(&self.world).is_none_or(|catalog| catalog.gate().check_backups().is_err()) {
-            return;
-        }
         self.complete().await;
         let last = loop {
             match snapshot(&self.world).await {

@@ -103,10 +103,7 @@ impl Quorums {
             let policy = catalog.policies().of(&record.namespace);
             for shard in record.all_shards() {
                 // One entry can create a shard and then add a node.
-                let first = match before.has(Feature::FullQuorums) {
-                    true => voters_asked(&before, &policy),
-                    false => odd(shard.replicas.iter().filter(|placed| placed.founder).count()),
-                };
+                let first = voters_asked(&before, &policy);
                 let was_marked = before.placement(shard.shard).is_some_and(|(_, placed)| placed.is_paired);
                 ask(shard.shard, &policy, first, [was_marked, shard.is_paired]);
             }

@@ -84,7 +84,7 @@ pub struct Conditions<'f> {
     pub collation: Collation,
     /// For a branch of an `$or`: the conditions around the `$or`, which also hold.
     pub outer: Option<&'f Conditions<'f>>,
-    /// `None` for the bounds of clusters without `Feature::ChosenBounds`, which follow from the filter as the client wrote it.
+    /// `None` if the bounds follow from the filter as the client wrote it.
     pub choice: Option<Choice>,
     /// How many at the end of `all` and of `ranges` are from around the `$or`.
     inherited: (usize, usize),

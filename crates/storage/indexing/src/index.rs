@@ -280,16 +280,6 @@ impl<Id> IndexSpec<Id> {
     pub fn has_same_signature<Other>(&self, other: &IndexSpec<Other>) -> bool {
         self.key == other.key && self.options.has_same_signature(&other.options)
     }
-
-    /// Whether every node of a cluster of this version knows such an index.
-    pub fn is_known_in(&self, version: ClusterVersion) -> bool {
-        if self.is_unique_ids_index() {
-            return version.has(Feature::UniqueIds);
-        }
-        let unique = IndexOptions::unique(self.options.unique);
-        let is_first = self.options == unique && self.key.iter().all(|(_, kind)| kind.is_ordered());
-        is_first || version.has(Feature::IndexOptions)
-    }
 }
 
 /// The key pattern of an index as clients write it.

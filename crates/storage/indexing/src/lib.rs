@@ -15,7 +15,6 @@ mod stored;
 mod partial;
 mod index;
 
-pub use index::kind::vector::vector_keys;
 pub use index::kind::wildcard::{ARRAYS_ANYWHERE, DOTTED_NAME, WildcardProjection};
 pub use index::kind::{Entry, IndexKind, Layout, Properties, Required, Resolved, VisitEntry, check_required};
 pub use index::listed::ListedOptions;

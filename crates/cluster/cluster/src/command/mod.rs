@@ -315,8 +315,7 @@ pub struct ScanCommand {
     /// Which documents to read, and what to return of them.
     #[n(1)]
     pub read: Box<ReadSpec>,
-    /// The stages of an aggregation, of which the shard executes its part. They replace the filter and the sort of
-    /// `read`. Empty for a find.
+    /// Always empty. The last release cannot read the command without this field.
     #[cbor(n(2), with = "document::cbor")]
     pub pipeline: Vec<Bson>,
     /// Whether to return the sort key of each document. The router merges the results of several shards by them.
@@ -341,11 +340,8 @@ pub struct ScanCommand {
     /// Whether to return the metadata of each document, because the router's stages need it.
     #[cbor(n(9), default)]
     pub annotated: bool,
-    /// Whether the router has filtered and limited as early as possible, so that the shard must do so too before it takes
-    /// its part of the pipeline.
-    #[cbor(n(10), default)]
-    pub rearranged: bool,
-    /// The stages that the shard applies to the documents of `read`. From cluster version 5 on, they take the place of `pipeline`.
+
+    /// The stages that the shard applies to the documents of `read`.
     #[n(11)]
     pub stages: Option<Vec<query::tree::StageSpec>>,
     /// Further shards that are read as one with this one, in the order of their hashes, each with the version of the shard map by
@@ -368,7 +364,7 @@ impl ScanCommand {
             keep: false,
             tail_wait_ms: None,
             annotated: false,
-            rearranged: false,
+
             stages: None,
             others: None,
         }

@@ -9,7 +9,7 @@
 
 mod cached;
 mod events;
-mod legacy;
+
 mod message;
 mod shard;
 
@@ -34,8 +34,7 @@ pub use self::cached::CachedWrites;
 use self::cached::{ChangedKeys, History, ReceivedEntries};
 use self::events::EventNumbers;
 pub use self::events::Lane;
-use self::legacy::Claimed;
-pub use self::legacy::Claims;
+
 pub use self::message::Needed;
 pub use self::message::{Caching, Large, Locking, UniqueEntries, Written};
 use self::message::{global_prefixes, with_prefixes};
@@ -67,7 +66,7 @@ pub struct WriteBuffer {
 #[derive(Default)]
 struct Buffered {
     shards: BTreeMap<ShardId, ShardWrites>,
-    claimed: Option<Claimed>,
+
     /// `None` unless primaries lock the documents of the transaction.
     locking: Option<Locking>,
     /// The earlier transactions that the anchor may forget when it commits this one.
@@ -132,9 +131,8 @@ impl Buffered {
     }
 
     fn memory_bytes(&self) -> usize {
-        let claimed = self.claimed.as_ref().map_or(0, Claimed::memory_bytes);
         let history = self.primaries.lock().history.memory_bytes();
-        self.sum(shard::Content::memory_bytes) + self.cursor_bytes + self.reply_bytes() + claimed + history
+        self.sum(shard::Content::memory_bytes) + self.cursor_bytes + self.reply_bytes() + history
     }
 
     fn version(&self) -> u64 {
@@ -247,18 +245,11 @@ impl WriteBuffer {
         self.inserts_revision.is_some_and(|revision| revision != record.revision.since)
     }
 
-    /// The same buffer for a client's transaction, which conflicts with others as soon as both have written a document. With an
-    /// `owner`, it may be staged. Without `claims`, the primaries lock its documents.
-    pub fn of_client(
-        mut self,
-        shown: TransactionId,
-        owner: Option<Owner>,
-        claims: Option<&Arc<Claims>>,
-    ) -> WriteBuffer {
-        let state = self.state.get_mut();
-        (state.claimed, state.locking) =
-            (claims.map(Claimed::new), claims.is_none().then_some(Locking::NoWait));
-        WriteBuffer { shown: Some(shown), owner, ..self }
+    /// The same buffer for a client's transaction, which conflicts with others as soon as both have written a document. The
+    /// primaries lock its documents, and it may be staged.
+    pub fn of_client(mut self, shown: TransactionId, owner: Owner) -> WriteBuffer {
+        self.state.get_mut().locking = Some(Locking::NoWait);
+        WriteBuffer { shown: Some(shown), owner: Some(owner), ..self }
     }
 
     /// The transaction, if it may be staged.
@@ -310,7 +301,7 @@ impl WriteBuffer {
     /// Notes that a statement of the transaction begins, or has ended.
     pub fn note_statement(&self) {
         let mut state = self.state.lock();
-        state.claimed.iter().for_each(Claimed::note_use);
+
         state.shards.values_mut().for_each(ShardWrites::forget_savepoints);
         (state.savepoint, state.sends_all) = (0, false);
         state.locking = state.locking.and(Some(Locking::NoWait));
@@ -695,10 +686,6 @@ impl WriteBuffer {
             return Ok(());
         }
         let state = &mut *self.state.lock();
-        if let Some(claimed) = &mut state.claimed {
-            let mut documents = pairs.iter().filter(|(key, _)| key.first() == Some(&TAG_DOCUMENT));
-            documents.try_for_each(|(key, _)| claimed.add(shard.shard, key))?;
-        }
         let added: usize =
             pairs.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
         state.memory.grow(added + pairs.len() * KEY_OVERHEAD_BYTES)?;

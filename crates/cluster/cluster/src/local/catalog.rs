@@ -71,11 +71,6 @@ impl CatalogClient {
         self.version().has(feature)
     }
 
-    /// How deeply documents and commands may nest in this cluster.
-    pub fn nesting(&self) -> Nesting {
-        Nesting::of_version(self.version())
-    }
-
     /// Changes the catalog with a command that depends on the current catalog. If the catalog has changed before the
     /// command arrives, the command is computed again.
     pub async fn change_seen(&self, command: &(dyn Fn(&Catalog) -> Result<Command> + Sync)) -> Result<Reply> {

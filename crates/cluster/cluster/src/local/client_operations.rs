@@ -160,15 +160,6 @@ impl ClusterClients {
         if node == self.node {
             return Ok(self.reply_with(request, self.execute_here(request)));
         }
-        let feature = match request {
-            ClientRequest::RefreshSessions(_) => Feature::SelfRepair,
-            _ => Feature::AccessControl,
-        };
-        if !self.catalog.has(feature) {
-            let message =
-                "the clients of other nodes are not visible until all nodes of the cluster are upgraded";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
         let request = PeerRequest::ClientOperations(request.clone());
         match self.peers.call(node, request, ANSWER_TIMEOUT).await.map_err(unanswered)? {
             PeerReply::Status(reply) => Ok(reply),
@@ -187,11 +178,7 @@ impl ClusterClients {
     /// Executes a request on all nodes, or on the one with this name. Fails with `NodeNotFound` (74).
     pub async fn survey(&self, only: Option<&str>, request: ClientRequest) -> Result<Survey> {
         let catalog = self.catalog.copy();
-        let mut nodes = members(&catalog)?;
-        if !catalog.has(request.feature()) {
-            let message = "these statistics need all nodes to run this release: upgrade the others first";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
+        let mut nodes = members(&catalog);
         nodes.retain(|node| only.is_none_or(|name| node.facts.name == name));
         if let Some(name) = only.filter(|_| nodes.is_empty()) {
             return Err(Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node '{name}'")));
@@ -229,13 +216,7 @@ impl ClusterClients {
 
     /// Executes a request of another node.
     pub fn serve(&self, request: &ClientRequest) -> Document {
-        let mut listed = self.execute_here(request);
-        // An older node would show the field to every reader.
-        if matches!(request, ClientRequest::ListProfile(_)) && !self.catalog.has(Feature::ProfiledStatements)
-        {
-            withhold_values(&mut listed);
-        }
-        self.reply_with(request, listed)
+        self.reply_with(request, self.execute_here(request))
     }
 
     fn reply_with(&self, request: &ClientRequest, listed: Vec<Document>) -> Document {

@@ -82,6 +82,5 @@ fn pays(cutoffs: &Cutoffs) -> bool {
         is_here && (policy.only.is_some() || policy.majority_site(&catalog).is_some())
     };
     2 * voters.iter().filter(is_far).count() >= voters.len()
-        && catalog.has(Feature::Regions)
         && catalog.policies().all().any(|(_, policy)| is_local(policy))
 }

@@ -179,7 +179,7 @@ impl Cutoffs {
             || Error::new(Code::NOT_WRITABLE_PRIMARY, "this node does not follow a leader of the catalog");
         let (leader, node) = (replica.leader(), replica.leader_node().ok_or_else(stale)?);
         let close = async {
-            let at_once = node != self.node && self.catalog.has(Feature::CatalogPositions);
+            let at_once = node != self.node;
             let index =
                 match OptionFuture::from(at_once.then(|| self.close_by_positions(cx, node, now, false)))
                     .await

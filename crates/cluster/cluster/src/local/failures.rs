@@ -68,13 +68,8 @@ impl WithheldErrors {
 
     /// What the catalog may store of an error that can quote a document.
     pub fn withhold(&self, work: FailedWork, error: &Error) -> Failure {
-        let catalog = self.catalog.copy();
-        let (FailedWork::Index(collection, _) | FailedWork::Reshard(collection, _)) = work;
-        let is_confined = catalog
-            .collection(collection)
-            .is_some_and(|record| catalog.policies().of(&record.namespace).only.is_some());
-        // A database may be confined later, but routers cannot ask for the error before the upgrade is complete.
-        if !is_confined && !catalog.has(Feature::Confinement) || self.host.has_bug(Bug::FailureQuotesValue) {
+        // A database may be confined later.
+        if self.host.has_bug(Bug::FailureQuotesValue) {
             return Failure::new(error);
         }
         self.add(work, error);
@@ -85,13 +80,13 @@ impl WithheldErrors {
     pub async fn disclose(&self, work: FailedWork, failure: &Failure) -> Error {
         let whole = match failure.withheld_by {
             Some(node) if node == self.node => self.get(work),
-            Some(node) if self.catalog.has(Feature::Confinement) => {
+            Some(node) => {
                 match self.roster.ask_within(node, PeerRequest::WithheldError(work), ANSWER_TIMEOUT).await {
                     Ok(PeerReply::WithheldError(error)) => Some(error),
                     _ => None,
                 }
             }
-            _ => None,
+            None => None,
         };
         whole.unwrap_or_else(|| failure.error())
     }

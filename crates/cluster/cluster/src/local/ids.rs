@@ -76,7 +76,7 @@ impl IdSource {
 
     /// Gives the upserts of a command their ids in its order. Its shards may execute them at the same time.
     pub fn assign_upsert_ids(&self, statements: &mut [WriteStatement]) {
-        if statements.len() < 2 || !self.catalog.has(Feature::RoutedUpsertIds) {
+        if statements.len() < 2 {
             return;
         }
         for statement in statements {

@@ -56,8 +56,8 @@ impl SnapshotReads {
     /// Opens a read time on this node, for any router.
     pub fn open_read_time(&self, time: Timestamp, lifetime: Lifetime) -> PeerReply {
         let is_opened = self.host.open_read_time(time, lifetime);
-        if is_opened && self.catalog.has(Feature::PromisedTimes) && self.clock.promise(time) {
-            let catalog = self.host.catalog().filter(|_| self.catalog.has(Feature::CatalogPromises));
+        if is_opened && self.clock.promise(time) {
+            let catalog = self.host.catalog();
             return catalog
                 .map_or(PeerReply::Promised, |catalog| PeerReply::PromisedAfter(catalog.appended_index()));
         }

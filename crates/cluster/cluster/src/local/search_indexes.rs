@@ -83,7 +83,7 @@ pub struct SearchIndexes {
     pub segments: Arc<Segments>,
     /// Those that are not empty, as the last round of the upkeep has found them.
     pub omissions: Mutex<Vec<IndexOmissions>>,
-    parsed: Mutex<BTreeMap<(DefinitionHash, Revision), Definition>>,
+    parsed: Mutex<BTreeMap<DefinitionHash, Definition>>,
 }
 
 impl SearchIndexes {
@@ -116,16 +116,15 @@ impl SearchIndexes {
             index.id.as_bytes(),
             xxh3_64_with_seed(numbers.as_flattened(), 0),
         ));
-        let revision =
-            if catalog.has(Feature::RevisedSearchTerms) { Revision::Second } else { Revision::First };
-        if let Some(known) = self.parsed.lock().get(&(hash, revision)) {
+
+        if let Some(known) = self.parsed.lock().get(&hash) {
             return Ok((hash, known.clone()));
         }
         let definition = match index.kind {
             SearchIndexKind::Text => {
                 let parsed = fulltext::Definition::parse(DocRef::Tree(&index.definition))?;
                 Definition::Text(Arc::new(
-                    parsed.building(revision, SegmentSize::for_cache(self.segments.cache_bytes())),
+                    parsed.building(Revision::Second, SegmentSize::for_cache(self.segments.cache_bytes())),
                 ))
             }
             SearchIndexKind::Vector => {
@@ -136,7 +135,7 @@ impl SearchIndexes {
         if parsed.len() >= PARSED_MAX {
             parsed.clear();
         }
-        parsed.insert((hash, revision), definition.clone());
+        parsed.insert(hash, definition.clone());
         Ok((hash, definition))
     }
 
@@ -176,8 +175,7 @@ impl SearchIndexes {
 /// The collection of a shard, if its replicas have segments.
 fn with_segments(catalog: &Catalog, shard: ShardId) -> Option<&Arc<CollectionRecord>> {
     let (record, _) = catalog.placement(shard)?;
-    (catalog.has(Feature::SearchSegments) && indexed_shards(record).any(|indexed| indexed == shard))
-        .then_some(record)
+    indexed_shards(record).any(|indexed| indexed == shard).then_some(record)
 }
 
 /// The shards of a collection that have segments: those that serve, and those that are about to.

@@ -55,7 +55,7 @@ impl StateMachine for ShardMachine {
             interrupt: None,
             moves_documents: false,
             apart_on: None,
-            allows_rich_entries: cx.cluster_version.has(Feature::RichEntries),
+
             cluster_version: cx.cluster_version,
         };
         let (changes, reply) = self.evaluator.evaluate(&cx, &ShardReader(reader), command)?;

@@ -49,14 +49,9 @@ pub fn refresh_ms(nodes: usize, extra: Duration) -> i64 {
     i64::try_from(pause.max(REFRESH_MIN).as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The nodes of the cluster. Fails if some of them may not understand a survey.
-pub fn members(catalog: &Catalog) -> Result<Vec<&Arc<NodeRecord>>> {
-    if !catalog.has(Feature::AccessControl) {
-        let message =
-            "this command is not available until all nodes of the cluster are upgraded: use psdbStatus";
-        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-    }
-    Ok(catalog.nodes().filter(|node| node.is_member()).collect())
+/// The nodes of the cluster.
+pub fn members(catalog: &Catalog) -> Vec<&Arc<NodeRecord>> {
+    catalog.nodes().filter(|node| node.is_member()).collect()
 }
 
 /// Why a node has not sent the expected reply.

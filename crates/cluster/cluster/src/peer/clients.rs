@@ -97,20 +97,6 @@ pub enum ClientRequest {
     },
 }
 
-impl ClientRequest {
-    /// What all nodes must have before a survey asks them this.
-    pub(crate) fn feature(&self) -> Feature {
-        match self {
-            ClientRequest::ListQueryShapes { .. } => Feature::QueryShapes,
-            ClientRequest::ListErrors { .. }
-            | ClientRequest::ListTransactions
-            | ClientRequest::ListClients(_)
-            | ClientRequest::ListUnusedIndexes { .. } => Feature::WorkloadSurveys,
-            _ => Feature::AccessControl,
-        }
-    }
-}
-
 /// Selects sessions by their ids and their users. An empty list allows all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]

@@ -42,7 +42,7 @@ impl Archiver {
         let is_replaced = catalog.placement(shard).is_some_and(|(record, _)| {
             record.state == CollectionState::Active && record.retired.iter().any(|own| own.shard == shard)
         });
-        if !catalog.has(Feature::ParallelSplits) || !is_replaced || !state.may_be_vacated() {
+        if !is_replaced || !state.may_be_vacated() {
             return Ok(false);
         }
         if !state.is_vacated && (is_large || self.vacates_small.load(Ordering::Relaxed)) {

@@ -27,14 +27,6 @@ impl Definitions {
         let command = |catalog: &Catalog| {
             let now = catalog.collection(record.id).unwrap_or(&record);
             let options = change(&now.options)?;
-            if options.concern_change_log() {
-                catalog.gate().check_change_logs()?;
-            }
-            if options.compressor.is_some() && !catalog.has(Feature::Compressors) {
-                let message =
-                    "choosing a compressor needs all nodes to run this release: upgrade the others first";
-                return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-            }
             Ok(Command::ChangeOptions {
                 collection: record.id,
                 revision_seen: now.revision.since,

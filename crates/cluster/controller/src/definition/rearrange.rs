@@ -40,7 +40,7 @@ impl Definitions {
         Ok(())
     }
 
-    /// Fails if a collection must not have its new name, or if the cluster's version does not allow the change.
+    /// Fails if a collection must not have its new name.
     pub fn check_rearrangement(catalog: &Catalog, wanted: &Rearrangement) -> Result<()> {
         for (collection, to) in wanted.collections.iter().filter_map(|(id, to)| Some((id, to.as_ref()?))) {
             cluster::command::config_database::check_not_catalog_view(to)?;
@@ -49,12 +49,15 @@ impl Definitions {
                 catalog.collection(*collection).filter(|record| record.namespace.database != to.database);
             moved.map_or(Ok(()), |record| check_no_synonyms(record))?;
         }
-        command(catalog, wanted, 0).map(drop)
+        Ok(())
     }
 
     /// Fails like [`Command::Rearrange`].
     pub async fn rearrange(&self, cx: &OperationContext, wanted: &Rearrangement, token: u64) -> Result<()> {
-        let change = |catalog: &Catalog| Ok(command(catalog, wanted, token)?.stamped(cx.stamp.as_ref()));
+        let change = |catalog: &Catalog| {
+            let command = Command::Rearrange { wanted: wanted.clone(), drops_seen: catalog.drops(), token };
+            Ok(command.stamped(cx.stamp.as_ref()))
+        };
         self.cluster.catalog.change_seen(&change).await?;
         self.lift_fence(token).await?;
         self.await_adoption(cx, &Vec::from_iter(wanted.collections.iter().map(|(id, _)| *id))).await?;
@@ -73,21 +76,4 @@ impl Definitions {
         }
         Ok(())
     }
-}
-
-/// Without fences, only a dropped collection can come back, and only under a free name.
-fn command(catalog: &Catalog, wanted: &Rearrangement, token: u64) -> Result<Command> {
-    let drops_seen = catalog.drops();
-    if catalog.has(Feature::WholeUndos) {
-        return Ok(Command::Rearrange { wanted: wanted.clone(), drops_seen, token });
-    }
-    let restore = |(collection, to): &(CollectionId, Option<Namespace>)| {
-        catalog.collection(*collection).filter(|record| record.state == CollectionState::Dropping)?;
-        Some(Restore { collection: *collection, to: to.clone()?, holder: None, holder_to: None })
-    };
-    let message = "Nothing was changed: an undo that takes the name of another collection needs all nodes to run this release. Upgrade \
-                   the others first, or bring the dropped collection back under a new name (as)";
-    let restores = wanted.collections.iter().map(restore).collect::<Option<_>>();
-    let restores = restores.ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))?;
-    Ok(Command::RestoreCollections { restores, drops_seen, token })
 }

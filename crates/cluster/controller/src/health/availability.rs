@@ -303,13 +303,6 @@ pub(super) fn survival<'g, 'c: 'g>(
                 |node| acknowledges(node) || !group.quorum.voters.contains(&node) && !is_absent(node);
             survival.add_placed(name, &voters, will_acknowledge, chosen);
         }
-        // Nodes of earlier versions do not report a joint configuration, so any move may be in one.
-        if let Some((_, shard)) = catalog
-            .placement(group.shard)
-            .filter(|(_, shard)| !shard.leaving.is_empty() && !catalog.has(Feature::FullQuorums))
-        {
-            survival.add_placed(|| group.name(), &Quorum::of_placed(shard).outgoing, acknowledges, chosen);
-        }
     }
     let answering = || picture.nodes.iter().filter(|seen| seen.report.is_ok());
     let broken = indirect_links(picture);

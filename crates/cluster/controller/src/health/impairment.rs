@@ -96,9 +96,6 @@ impl HealthMonitor {
 
     /// The other nodes that have begun and completed a write of their Raft log within this time.
     async fn writers_within(&self, time: Duration) -> Vec<NodeId> {
-        if !self.cluster.catalog.has(Feature::Witnesses) {
-            return Vec::new();
-        }
         let ask = |node: NodeId| async move {
             match self.cluster.roster.ask_within(node, PeerRequest::LogWriteAge, CHECK_INTERVAL).await {
                 Ok(PeerReply::LogWriteAge(Some(age_ms))) if Duration::from_millis(age_ms) < time => {

@@ -31,10 +31,7 @@ pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
 
 /// Offers failover to a cluster with two copies and no witnesses.
 fn witnesses(catalog: &Catalog) -> Option<Document> {
-    if !catalog.has(Feature::Witnesses)
-        || catalog.replicas_wanted() != 2
-        || catalog.policies().wants_witness(&Policy::default())
-    {
+    if catalog.replicas_wanted() != 2 || catalog.policies().wants_witness(&Policy::default()) {
         return None;
     }
     let (advice, command) = match catalog.nodes().filter(|node| node.may_witness()).count() {
@@ -58,7 +55,7 @@ fn witnesses(catalog: &Catalog) -> Option<Document> {
 /// Offers the history to an upgraded cluster, until somebody has decided.
 fn history(catalog: &Catalog) -> Option<Document> {
     let is_undecided = catalog.settings().get(HISTORY_ENABLED.name).is_none();
-    (is_undecided && catalog.has(Feature::History) && catalog.logging().is_on()).then(|| {
+    (is_undecided  && catalog.logging().is_on()).then(|| {
         doc! {
             "setting": HISTORY_ENABLED.name,
             "what": "The cluster keeps no history, so `psdb undo` cannot take a wrong write or a drop back.",
@@ -76,7 +73,7 @@ fn automatic_keys(catalog: &Catalog) -> Option<Document> {
     let is_open = |record: &&Arc<CollectionRecord>| {
         record.key_pattern.is_empty() && record.key_choice.is_none() && record.placement_obstacle().is_none()
     };
-    let is_offered = is_wide && catalog.has(Feature::PlacementKeys) && !cluster.balancer.automatic_keys;
+    let is_offered = is_wide && !cluster.balancer.automatic_keys;
     let record = catalog.active().take_while(|_| is_offered).find(is_open)?;
     Some(doc! {
         "setting": "automaticKeys",
@@ -92,7 +89,7 @@ fn approximations(picture: &Picture<'_>) -> Vec<Document> {
     let is_exact_by_default = |index: &&SearchIndexRecord| {
         index.kind.is_vector() && index.approximate().is_none() && !catalog.settings().is_approximate(index)
     };
-    for record in catalog.active().filter(|_| catalog.has(Feature::SearchSegments)) {
+    for record in catalog.active() {
         for index in record.search_indexes.iter().filter(is_exact_by_default) {
             let primaries = record.shard_map.shards.iter().filter_map(|shard| picture.primary(shard.shard));
             let documents = primaries.map(|primary| primary.documents).fold(0, u64::saturating_add);

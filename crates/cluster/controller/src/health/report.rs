@@ -151,7 +151,7 @@ impl HealthMonitor {
             witness: witness.and_then(|voter| Some((*voter, node(voter)?, is_current(&voter)))),
             documents: 0,
             bytes: 0,
-            acknowledged: self.copies.may_ask().then(|| current().filter_map(acknowledged).collect()),
+            acknowledged: Some(current().filter_map(acknowledged).collect()),
         })
     }
 }

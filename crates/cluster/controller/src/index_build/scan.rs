@@ -203,11 +203,7 @@ impl<'b> Scan<'b> {
     }
 
     async fn commit_checkpoint(&self, indexes: Vec<IndexId>, checkpoint: &Checkpoint) -> Result<()> {
-        // An older primary would keep it when it removes the entries of its index.
-        if self.builder.builds.cluster.catalog.has(Feature::JointBuilds) {
-            let command = ShardCommand::Checkpoint(indexes, checkpoint.clone());
-            self.task.wait_for(self.builder.shard.write(command)).await?;
-        }
-        Ok(())
+        let command = ShardCommand::Checkpoint(indexes, checkpoint.clone());
+        self.task.wait_for(self.builder.shard.write(command)).await.map(drop)
     }
 }

@@ -32,7 +32,7 @@ impl Indexes {
             .change_seen(&|catalog| {
                 let record = catalog.collection(record.id).unwrap_or(&record);
                 let indexes = changed(record.search_indexes.clone(), &change, &created)?;
-                catalog::check_search_indexes(catalog, record, &indexes)?;
+                catalog::check_search_indexes(record, &indexes)?;
                 let changes_seen = record.search_index_changes;
                 Ok(Command::ChangeSearchIndexes { collection: record.id, changes_seen, indexes })
             })

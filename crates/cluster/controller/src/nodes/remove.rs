@@ -42,19 +42,11 @@ impl Nodes {
     /// (74), and with `IllegalOperation` (20) if there are too few other nodes.
     pub async fn drain_nodes(&self, nodes: Vec<NodeId>) -> Result<()> {
         self.check_copy_stays(&nodes)?;
-        if nodes.len() > 1 {
-            let (catalog, all) =
-                (self.cluster.catalog.now().await?, Command::DrainNodes { nodes: nodes.clone() });
-            if catalog.has(Feature::ParallelSplits) {
-                return self.administer(all).await;
-            }
-            // Older programs take one node at a time. None is drained if the last would be refused.
-            catalog.evaluate(&all)?;
+        match nodes[..] {
+            [] => Ok(()),
+            [node] => self.administer(Command::DrainNode { node }).await,
+            _ => self.administer(Command::DrainNodes { nodes }).await,
         }
-        for node in nodes {
-            self.administer(Command::DrainNode { node }).await?;
-        }
-        Ok(())
     }
 
     /// Fails if only witnesses and silent nodes would be left.

@@ -102,7 +102,7 @@ impl Scrubber {
         let membership = replica.membership();
         let mut nodes =
             Vec::from_iter(membership.copies().iter().filter_map(|copy| membership.nodes.get(copy).copied()));
-        nodes.retain(|node| *node != own && self.copies.may_ask());
+        nodes.retain(|node| *node != own);
         nodes.sort_by_key(|node| (*node < own, *node));
         nodes.dedup();
         nodes

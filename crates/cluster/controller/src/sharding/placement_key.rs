@@ -56,7 +56,7 @@ impl Resharding {
         let KeyRequest { namespace, path, reason, is_pinned, judged } = request;
         let mut path = path.filter(|path| path != "_id");
         path.iter().try_for_each(|path| key_fields(&doc! { path: 1 }).map(drop))?;
-        self.cluster.catalog.now().await?.gate().check_placement_keys()?;
+
         let record = self.cluster.names.existing(&namespace).await?;
         if is_pinned {
             check_space_for_shards(&self.cluster)?;

@@ -36,8 +36,7 @@ impl Resharding {
     /// Asks other nodes only if this one lacks a replica of some shard.
     pub(super) async fn shard_sizes(&self, record: &CollectionRecord) -> ShardSizes {
         let (cluster, mut sizes) = (&self.cluster, BTreeMap::new());
-        if !cluster.catalog.has(Feature::IngestedTargets) || self.builds_small_targets.load(Ordering::Relaxed)
-        {
+        if self.builds_small_targets.load(Ordering::Relaxed) {
             return ShardSizes(sizes);
         }
         for placement in &record.shard_map.shards {

@@ -120,7 +120,6 @@ impl ChangeStreams {
         cx: &OperationContext,
         after: Option<String>,
     ) -> Result<OpenedStream> {
-        self.cluster.catalog.copy().gate().check_backups()?;
         let start = after.as_deref().map(StreamPlace::parse).transpose()?;
         let start = start.map_or(Start::Now, |(place, history)| Start::After(place, history));
         let options = Options {
@@ -290,7 +289,6 @@ impl ChangeStreams {
 
 /// Fails if a scope has no events.
 fn check_watchable(catalog: &Catalog, scope: &Scope) -> Result<()> {
-    catalog.gate().check_change_logs()?;
     let refuse = |message: String| Err(Error::new(Code::ILLEGAL_OPERATION, message));
     if catalog.cluster().is_read_only {
         return refuse("This node was started with --read-only, and has no change streams".to_owned());

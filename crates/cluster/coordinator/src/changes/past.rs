@@ -59,7 +59,7 @@ pub(crate) struct Losses {
 impl ChangeStreams {
     /// A time after all acknowledged writes to the databases of a scope.
     pub(crate) async fn present(&self, cx: &OperationContext, scope: &Scope) -> Result<Timestamp> {
-        self.cluster.catalog.now().await?.gate().check_history()?;
+        self.cluster.catalog.now().await?;
         // Unlike a collection, a database may have time series.
         let scope =
             if let Scope::Collection(name) = scope { &Scope::Database(name.database.clone()) } else { scope };

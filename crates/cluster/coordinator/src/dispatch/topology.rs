@@ -25,10 +25,6 @@ impl Topology for Live<'_> {
         self.client.cluster().catalog.copy().nodes().filter(|node| !node.facts.witness).count()
     }
 
-    fn has(&self, feature: Feature) -> bool {
-        self.client.cluster().catalog.has(feature)
-    }
-
     fn guarantee(&self) -> Guarantee {
         let OperationContext { reads, at, .. } = self.cx;
         match at.chosen() {

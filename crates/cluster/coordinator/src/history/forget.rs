@@ -194,13 +194,8 @@ impl History {
     async fn inform_nodes(&self, silent: &[String]) -> Vec<String> {
         let catalog = &self.cluster.catalog.copy();
         let inform = |node| async move {
-            let has_confirmed = catalog.has(Feature::WholeUndos)
-                && self
-                    .cluster
-                    .roster
-                    .ask_within(node, PeerRequest::RefreshCatalog, NODE_TIMEOUT)
-                    .await
-                    .is_ok();
+            let has_confirmed =
+                self.cluster.roster.ask_within(node, PeerRequest::RefreshCatalog, NODE_TIMEOUT).await.is_ok();
             (!has_confirmed).then(|| catalog.name_of(node))
         };
         let others = catalog.nodes().filter(|node| {

@@ -19,11 +19,11 @@ use query::explain::{pipeline_stages, stages_in_read};
 use query::tree::LogicalPlan;
 use shard::client::unexpected;
 
+use super::Reads;
 use super::explain_search::Searches;
 use super::explain_stages::{Execution, number};
 use super::merge::on_fields;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
-use super::{Reads, legacy};
 use crate::dispatch::{Located, Reply, Routed};
 use crate::route::placement_key::{hashes_of, home_of};
 use crate::route::writes::{Destination, destination};
@@ -52,7 +52,7 @@ pub(super) fn explain<'a>(
             }
             aggregate.read.explained = execution.as_ref().and_then(Execution::rows_taken);
         }
-        let command = legacy::explainable(reads.cluster.catalog.version(), command);
+
         let operation = Operation::Explain(command.clone(), verbosity);
         let attempt = |record| explain_on_shards(reads, cx, record, operation.clone());
         let explained = match reads.dispatcher.on_collection(cx, command.namespace(), attempt).await? {
@@ -88,9 +88,8 @@ async fn execute(
     asks_shards: bool,
 ) -> Result<Option<Execution>> {
     let relation = Relation::named(&reads.cluster, cx, &command.namespace).await?;
-    let is_needless = stages_in_read(&command.pipeline) == command.pipeline.len()
-        || matches!(relation, Relation::View)
-        || !reads.cluster.catalog.version().has(Feature::ShardParts);
+    let is_needless =
+        stages_in_read(&command.pipeline) == command.pipeline.len() || matches!(relation, Relation::View);
     if asks_shards && is_needless {
         return Ok(None);
     }

@@ -254,7 +254,7 @@ pub(super) fn insert(reads: &Reads, row: Row) -> Result<WriteStatement> {
             format!("object to insert too large. size in bytes: {bytes}, max size: {DOCUMENT_BYTES_MAX}");
         return Err(Error::new(Code::BSON_OBJECT_TOO_LARGE, message));
     }
-    document::validate::check_inserted_nesting(document.as_raw(), reads.cluster.catalog.nesting().stored)?;
+    document::validate::check_inserted_nesting(document.as_raw())?;
     Ok(WriteStatement::Insert(document))
 }
 

@@ -39,7 +39,6 @@ mod facet;
 mod merge;
 mod out;
 
-mod legacy;
 mod open;
 mod cursor;
 pub(crate) mod cursors;

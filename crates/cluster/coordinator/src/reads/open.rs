@@ -36,7 +36,7 @@ use super::scope::Scope;
 use super::summary::{self, ShardSummary};
 use super::trace::Trace;
 use super::union::Union;
-use super::{chunk_read, legacy, search, sources};
+use super::{chunk_read, search, sources};
 use crate::route::{Kind, Request};
 
 /// The collection of a pipeline that has none.
@@ -195,17 +195,9 @@ impl Opening<'_> {
     async fn on_collection(self, record: &Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
         let Query { namespace, read, pipeline, summary, single_batch, trace, .. } = self.query;
         let (reads, cx) = (&self.cx.reads, &self.cx.operation);
-        let old_version = pipeline
-            .as_ref()
-            .map(|_| reads.cluster.catalog.version())
-            .filter(|version| !version.has(Feature::ShardParts));
+
         let given = pipeline.as_deref().unwrap_or_default();
-        let mut plan = match old_version {
-            Some(version) => legacy::plan(version, read, self.parsed, summary),
-            None => LogicalPlan::new(Some(read), given, self.parsed, summary)
-                .for_version(reads.cluster.catalog.version())
-                .optimized(self.variables)?,
-        };
+        let mut plan = LogicalPlan::new(Some(read), given, self.parsed, summary).optimized(self.variables)?;
         let mut exchange = plan.exchange.take().expect("the plan has a read");
         match &trace {
             Some(trace) => trace.note_exchange(&exchange),
@@ -224,15 +216,13 @@ impl Opening<'_> {
         request.keys.take_if(|_| chunk.is_some());
         let routed = reads.dispatcher.route(cx, request).await;
         let keep = !single_batch || pipeline.is_some();
-        let mut scan = ScanCommand {
+        let scan = ScanCommand {
             keep,
+            stages: pipeline.is_some().then_some(exchange.stages),
             annotated: exchange.is_annotated,
             ..ScanCommand::new(namespace, exchange.read)
         };
-        match old_version {
-            Some(version) => legacy::send_pipeline(version, given, &mut scan),
-            None => scan.stages = pipeline.is_some().then_some(exchange.stages),
-        }
+
         if plan.stages().any(|stage| matches!(stage, Stage::Sort { .. })) {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
         }

@@ -177,10 +177,7 @@ pub(super) fn uses_segments(
     is_exact: bool,
     limit: u64,
 ) -> bool {
-    catalog.has(Feature::SearchSegments)
-        && !catalog.uses_buckets(&record.options)
-        && !has_hint
-        && (!is_exact || limit <= EXACT_LIMIT_MAX)
+    record.options.time_series.is_none() && !has_hint && (!is_exact || limit <= EXACT_LIMIT_MAX)
 }
 
 /// The rows of a `$vectorSearch`, of which `resolved` is the text for the shards. `None` if it needs a scan.

@@ -50,30 +50,21 @@ pub(super) async fn search_index_rows(
                 "latestVersion": index.version,
                 "latestDefinition": index.definition.clone(),
             };
-            if catalog.has(Feature::SearchSegments) {
-                row.extend(
-                    match tokio::time::timeout(PROGRESS_WAIT, progress(reads, cx, record, index)).await {
-                        Ok(Ok(shards)) => match omissions(&shards)
-                            .map(|all| ShownOmissions::new(all, catalog, cx, namespace))
-                        {
-                            // Clients compare the whole row of a ready index with MongoDB's.
-                            None if is_built(&shards) && !wants_details => Document::new(),
-                            omissions => {
-                                described(&shards, catalog.settings().is_approximate(index), omissions)
-                            }
-                        },
-                        Ok(Err(error)) => doc! { "status": "PENDING", "message": error.message },
-                        Err(_) => {
-                            doc! { "status": "PENDING", "message": "a shard has not said how far it is" }
-                        }
-                    },
-                );
-                // A scan serves a vector search meanwhile.
-                row.insert(
-                    "queryable",
-                    !is_text || row.get_str("status").is_ok_and(|status| status == "READY"),
-                );
-            }
+            row.extend(match tokio::time::timeout(PROGRESS_WAIT, progress(reads, cx, record, index)).await {
+                Ok(Ok(shards)) => {
+                    match omissions(&shards).map(|all| ShownOmissions::new(all, catalog, cx, namespace)) {
+                        // Clients compare the whole row of a ready index with MongoDB's.
+                        None if is_built(&shards) && !wants_details => Document::new(),
+                        omissions => described(&shards, catalog.settings().is_approximate(index), omissions),
+                    }
+                }
+                Ok(Err(error)) => doc! { "status": "PENDING", "message": error.message },
+                Err(_) => {
+                    doc! { "status": "PENDING", "message": "a shard has not said how far it is" }
+                }
+            });
+            // A scan serves a vector search meanwhile.
+            row.insert("queryable", !is_text || row.get_str("status").is_ok_and(|status| status == "READY"));
             row
         });
     }

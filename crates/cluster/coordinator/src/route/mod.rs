@@ -35,7 +35,6 @@ const SEEKS_PER_REQUEST: usize = 8;
 pub(crate) trait Topology {
     fn this_node(&self) -> NodeId;
     fn node_count(&self) -> usize;
-    fn has(&self, feature: Feature) -> bool;
     fn guarantee(&self) -> Guarantee;
     /// The node of a shard's primary. `None` if it is unknown.
     fn primary(&self, shard: &ShardRef) -> Option<NodeId>;
@@ -115,13 +114,12 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     let has_union = shards.len() > 1 && has_union(&record, guarantee, topology);
     let can_group = has_union
         && may_group
-        && kind.groups_since().is_some_and(|feature| topology.has(feature))
+        && kind.can_group()
         && (kind, guarantee) != (Kind::Probe, Guarantee::Transaction);
     let has_directory = shards.len() > 1
         && guarantee != Guarantee::ReadPreference
         && query::directory::indexes(&record).next().is_some()
-        && !topology.is_new(&record)
-        && topology.has(Feature::KeyDirectory);
+        && !topology.is_new(&record);
     let keys = keys.filter(|_| has_directory);
     // A join has other keys for each row.
     let looks_up = has_directory
@@ -132,7 +130,7 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     if may_lease && kind.can_use_leases() && guarantee == Guarantee::Linearizable {
         let (leased, follows) = take_leased(&mut shards, topology);
         add_targets(&mut targets, leased, can_group, |_| (here, Replica::Leased));
-        wants_leases = follows && topology.has(Feature::ReadLeases);
+        wants_leases = follows;
     }
     let is_transaction = guarantee == Guarantee::Transaction;
     let choose = |shard: &ShardRef| match topology.primary(shard) {
@@ -155,8 +153,7 @@ fn has_union(record: &CollectionRecord, guarantee: Guarantee, topology: &impl To
     record.shard_key == ["_id"]
         && record.options.time_series.is_none()
         && match guarantee {
-            Guarantee::Linearizable | Guarantee::Cutoff => true,
-            Guarantee::Transaction => topology.has(Feature::CachedTransactions),
+            Guarantee::Linearizable | Guarantee::Cutoff | Guarantee::Transaction => true,
             Guarantee::Snapshot | Guarantee::ReadPreference => false,
         }
 }

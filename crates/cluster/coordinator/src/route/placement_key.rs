@@ -91,7 +91,7 @@ fn home_hash(record: &CollectionRecord, statement: &WriteStatement, filter: &Fil
 
 /// The shard that a write asks before the others, and the hash of its value of the placement key.
 pub(crate) fn home_of(request: &Request, topology: &impl Topology) -> Option<(ShardRef, u64)> {
-    let (hash, record) = (request.home.filter(|_| topology.has(Feature::SmoothSwitches))?, request.record());
+    let (hash, record) = (request.home?, request.record());
     let home = owner_of(record, hash);
     (!has_written_others(record, std::slice::from_ref(&home), topology)).then_some((home, hash))
 }

@@ -39,16 +39,9 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// From when on the shards of a node can do it as one.
-    pub(super) fn groups_since(self) -> Option<Feature> {
-        match self {
-            Kind::Find | Kind::Aggregate | Kind::Search | Kind::SearchStatus | Kind::Join => {
-                Some(Feature::ShardParts)
-            }
-            Kind::Summary => Some(Feature::JointCommands),
-            Kind::Probe => Some(Feature::WriteQueues),
-            Kind::WriteMany | Kind::Each => None,
-        }
+    /// Whether the shards of a node can do it as one.
+    pub(super) fn can_group(self) -> bool {
+        !matches!(self, Kind::WriteMany | Kind::Each)
     }
 
     pub(super) fn can_use_leases(self) -> bool {

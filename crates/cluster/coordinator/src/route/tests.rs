@@ -224,13 +224,6 @@ impl Topology for Described {
         self.number("nodes", 3) as usize
     }
 
-    fn has(&self, feature: Feature) -> bool {
-        self.0
-            .get_i32("version")
-            .map_or(SUPPORTED.max, |number| ClusterVersion::new(number.cast_unsigned()))
-            .has(feature)
-    }
-
     fn guarantee(&self) -> Guarantee {
         match self.0.get_str("guarantee") {
             Ok("cutoff") => Guarantee::Cutoff,

@@ -72,13 +72,9 @@ pub(crate) fn schedule<'a>(
         (_, other) => unreachable!("{other:?} is not a write"),
     };
     let statements = &command.statements;
-    let has_batches = || match statements.iter().all(|statement| statement.target().is_none()) {
-        true => topology.has(Feature::InsertsWithoutSnapshot),
-        false => {
-            statements.len() >= SAVED_REQUESTS_MIN
-                && record.options.time_series.is_none()
-                && topology.has(Feature::OrderedRuns)
-        }
+    let has_batches = || {
+        statements.iter().all(|statement| statement.target().is_none())
+            || statements.len() >= SAVED_REQUESTS_MIN && record.options.time_series.is_none()
     };
     let schedule = match (statements.len(), in_transaction, command.ordered) {
         (..2, _, _) => Schedule::InOrder,

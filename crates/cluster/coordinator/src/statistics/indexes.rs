@@ -32,7 +32,7 @@ impl Statistics {
                 vec![(node.unwrap_or_default(), self.collection_stats(cx, namespace.clone()).await?)]
             }
         };
-        if cx.reads.mode == ReadMode::Primary && catalog.has(Feature::ReadLeases) {
+        if cx.reads.mode == ReadMode::Primary {
             self.add_uses_of_followers(&catalog, &record, &mut by_node).await;
         }
         let mut rows = Vec::new();

@@ -100,7 +100,7 @@ pub struct Transactions {
     commits: CommitClient,
     read_times: Arc<ReadTimes>,
     registry: Arc<TransactionRegistry>,
-    claims: Arc<Claims>,
+
     settled: Arc<Settled>,
 }
 
@@ -115,8 +115,8 @@ impl Transactions {
         let registry = Arc::new(TransactionRegistry::new(close_cursor, cluster.memory.reservation()));
         let running = Arc::downgrade(&registry);
         assert!(cluster.transactions.running.set(running).is_ok(), "a node has one coordinator");
-        let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
-        Transactions { cluster, commits, read_times, registry, claims, settled: Arc::default() }
+
+        Transactions { cluster, commits, read_times, registry, settled: Arc::default() }
     }
 
     /// Lets a new cursor end with the transaction of the context, if there is one.
@@ -260,13 +260,8 @@ impl Transactions {
         let far = namespace.map(|namespace| self.read_times.bystanders_of(namespace)).unwrap_or_default();
         let chosen = self.read_times.choose(cx, Purpose::Transaction(&far)).await?;
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
-        let may_stage = self.cluster.catalog.has(Feature::LargeTransactions);
-        let owner = may_stage.then_some(Owner { id, since: chosen.time, router: self.cluster.node });
-        let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(
-            shown,
-            owner,
-            (!self.cluster.catalog.has(Feature::TransactionLocks)).then_some(&self.claims),
-        ));
+        let owner = Owner { id, since: chosen.time, router: self.cluster.node };
+        let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(shown, owner));
         let at = Arc::new(chosen.with_writes(Some(writes)));
         self.registry.open(id, Arc::clone(&at))?;
         Ok((running, at))
@@ -546,12 +541,12 @@ impl Transactions {
             return;
         }
         let (commits, waiting) = (self.commits.clone(), Arc::clone(&self.settled));
-        let shares_entry = self.cluster.catalog.has(Feature::TransactionLocks);
+
         self.cluster.spawner.spawn(Box::pin(async move {
             let settled = async {
                 commits.resolve_all(id, &others, committed).await?;
                 match anchor {
-                    Some(anchor) if shares_entry && waiting.await_commit(anchor.shard, id).await => Ok(()),
+                    Some(anchor) if waiting.await_commit(anchor.shard, id).await => Ok(()),
                     Some(anchor) => commits.forget(id, &anchor).await,
                     None => Ok(()),
                 }

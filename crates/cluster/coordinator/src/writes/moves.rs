@@ -173,9 +173,6 @@ impl Writes {
             Destination::Several(request) => request,
         };
         let asked = request.shards.iter().map(|shard_ref| shard_ref.shard).collect();
-        if !self.cluster.catalog.has(Feature::FencedMoves) {
-            return Ok(Some(asked));
-        }
         transaction.fences = match self.seeker.permissions(cx, request, &operation).await {
             Err(error) if is_stale(&error) => None,
             permissions => permissions?,
@@ -191,8 +188,7 @@ impl Writes {
         operation: &Operation,
         moved: Result<OperationReply>,
     ) -> Result<OperationReply> {
-        let is_refused =
-            |error: &&Error| !ends_command(error) && self.cluster.catalog.has(Feature::FinalRefusals);
+        let is_refused = |error: &&Error| !ends_command(error);
         let Some(code) = error_of(&moved).filter(is_refused).map(|error| error.code) else { return moved };
         let mut operation = operation.clone();
         if let Some(update) = first_update(&mut operation) {
@@ -273,11 +269,6 @@ impl Writes {
     /// What a retry of a statement that has moved a document is answered with.
     fn outcome_of_move(&self, upserted: Option<&Bson>, returned: Option<DocBuf>) -> Result<RetriedOutcome> {
         let Some(id) = upserted else { return Ok(RetriedOutcome::Updated(returned)) };
-        if !self.cluster.catalog.has(Feature::MovedUpserts) {
-            let message = "An upsert whose document has another shard key than its filter needs all nodes to run this release: \
-                           upgrade the others first";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
         Ok(RetriedOutcome::Upserted(DocBuf::encode(&doc! { "_id": id })?, returned))
     }
 

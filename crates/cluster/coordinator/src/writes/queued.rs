@@ -61,7 +61,7 @@ impl Writes {
             let first = owner_of(record, 0);
             let here = self.cluster.host.shard(first.shard);
             match self.dispatcher.primary_node(first.placement(), here.as_ref()) {
-                Some(node) if node != self.cluster.node && self.cluster.catalog.has(Feature::WriteQueues) => {
+                Some(node) if node != self.cluster.node => {
                     self.dispatcher.delegate(cx, node, &first, write).await
                 }
                 _ => self.attempt_exclusively(cx, record, write, queue).await,

@@ -163,7 +163,7 @@ impl Sender<'_> {
             }
             rivals.note_results(record, reply.write_errors.get(errors..).unwrap_or_default());
         }
-        if alone.len() > 1 && is_plain && self.dispatcher.cluster().catalog.has(Feature::JointCommands) {
+        if alone.len() > 1 && is_plain {
             return self.run_jointly(alone, reply).boxed().await;
         }
         for (at, request) in alone {

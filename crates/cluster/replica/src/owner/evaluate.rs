@@ -42,8 +42,8 @@ struct Draft<R> {
 }
 
 impl<R> Draft<R> {
-    fn new(time: Timestamp, entry: EntryBuilder, is_light: bool) -> Draft<R> {
-        Draft { time, entry, is_light, commands: 0, answers: Vec::new(), awaiting_proof: Vec::new() }
+    fn new(time: Timestamp, entry: EntryBuilder) -> Draft<R> {
+        Draft { time, entry, is_light: true, commands: 0, answers: Vec::new(), awaiting_proof: Vec::new() }
     }
 }
 
@@ -156,16 +156,9 @@ impl<M: StateMachine> Owner<M> {
             true => clock.tick(),
             false => activity.begin_entry(&self.slot, self.group.last_index().next(), clock),
         };
-        let version = self.context.cluster_version.get();
-        let mut entry = if version.has(Feature::Quotes) {
-            EntryBuilder::quoting(M::repeats_values)
-        } else {
-            EntryBuilder::default()
-        };
-        if version.has(Feature::Deltas) {
-            entry.allow_deltas(M::delta_role);
-        }
-        Draft::new(time, entry, version.has(Feature::FinalRefusals))
+        let mut entry = EntryBuilder::quoting(M::repeats_values);
+        entry.allow_deltas(M::delta_role);
+        Draft::new(time, entry)
     }
 
     fn ends_entry(&self) -> bool {

@@ -12,12 +12,12 @@ impl<M: StateMachine> Owner<M> {
         for entry in
             message.entries.iter_mut().filter(|entry| entry.data.len() > crate::entry::SENDABLE_BYTES_MAX)
         {
-            match self.context.compress(&entry.data) {
+            match crate::entry::compress(&entry.data) {
                 Some(compressed) => entry.data = compressed.into(),
                 None if entry.data.len() < base::limits::PEER_MESSAGE_BYTES_MAX => {}
                 None => {
                     let (shard, bytes) = (self.shard(), entry.data.len());
-                    tracing::warn!(%shard, bytes, "an entry is too large to be sent; upgrade all nodes, so that it is compressed");
+                    tracing::warn!(%shard, bytes, "an entry is too large to be sent, even compressed");
                     return false;
                 }
             }

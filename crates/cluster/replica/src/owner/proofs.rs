@@ -102,9 +102,7 @@ impl<M: StateMachine> Owner<M> {
             membership.nodes.iter().filter(|(replica, _)| is_changing || membership.voters.contains(replica));
         let missing = candidates
             .filter(|(replica, node)| !membership.is_witness(**replica) && !promised.contains(node));
-        let may_lack_one = self.shard() == CATALOG_SHARD
-            && !is_changing
-            && self.context.cluster_version.get().has(Feature::Witnesses);
+        let may_lack_one = self.shard() == CATALOG_SHARD && !is_changing;
         let is_promised = missing.count() <= usize::from(may_lack_one);
         let (since, reached) = match self.group.is_sole_voter() {
             true => (None, clock.now()),

@@ -177,12 +177,12 @@ impl<M: StateMachine> Owner<M> {
             };
             self.trace(|| Event::Offers { to, index });
             let view = self.snapshot_view(view);
-            let has_blocks = self.context.cluster_version.get().has(Feature::ResumedSnapshots);
+
             let task = self.context.scheduler.begin(Kind::SnapshotSent, Some(self.shard()));
             let priority = self.snapshot_priority(to);
             task.set_peer(node);
             task.set_priority(priority);
-            let attempt = Arc::new(Attempt::new(task, has_blocks));
+            let attempt = Arc::new(Attempt::new(task));
             self.sending.0.insert(to, Sent { index, attempt: attempt.clone(), priority, is_hurried: false });
             let shared = self.shared.clone();
             let contain = Box::new(move |fault: &storage::Fault| shared.contain(fault));

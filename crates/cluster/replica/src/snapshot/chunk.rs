@@ -1,6 +1,6 @@
 //! The chunks of a snapshot, and how its sender reads them.
 //!
-//! From cluster version 22 on, a chunk has compressed blocks of the store, and says which keys it covers. Before, it has pairs.
+//! A chunk has compressed blocks of the store, and says which keys it covers.
 //!
 //! Always holds: the sender checks the values of the first chunk of each stream. A receiver that cannot read a block asks for a stream
 //! from that block on. So a sender finds its damaged values without decompressing all its blocks.
@@ -27,13 +27,13 @@ const CHUNKS_PER_MEASUREMENT: u64 = 32;
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(map, context_bound = "MessageBytes")]
 pub struct Chunk {
-    /// The pairs, if it has no blocks.
+    /// The pairs, if it has no blocks. Only the last release sends them, while it starts.
     #[cbor(n(0), with = "base::cbor::bytes")]
     pub pairs: Vec<(Bytes, Bytes)>,
     /// CRC-32 of all keys, values and blocks, each after its length.
     #[n(1)]
     pub checksum: u32,
-    /// Since version 22.
+    /// `None` beside pairs.
     #[n(2)]
     pub blocks: Option<Blocks>,
 }
@@ -127,7 +127,7 @@ impl Chunk {
 
 /// Iterates over the chunks of one stream. Blocks on disk.
 pub struct Chunks {
-    source: Source,
+    source: BlockScan,
     view: Arc<dyn View>,
     check: Check,
     attempt: Arc<Attempt>,
@@ -151,19 +151,11 @@ struct Progress {
     total: u64,
 }
 
-enum Source {
-    Pairs(Scan),
-    Blocks(BlockScan),
-}
-
 impl SnapshotOffer {
     /// The chunks after a key, which is empty for all of them. Each has about `chunk_bytes`.
     pub fn chunks(&self, after: Bytes, chunk_bytes: usize) -> Chunks {
         let start = key_after(&after);
-        let source = match self.attempt.has_blocks {
-            true => Source::Blocks(storage::export(&*self.view, &start, chunk_bytes.min(BLOCK_BYTES))),
-            false => Source::Pairs(self.view.scan(KeyRange { start, end: None }, Direction::Forward)),
-        };
+        let source = storage::export(&*self.view, &start, chunk_bytes.min(BLOCK_BYTES));
         let (view, attempt) = (self.view.clone(), self.attempt.clone());
         Chunks {
             source,
@@ -188,40 +180,26 @@ impl Iterator for Chunks {
 
 impl Chunks {
     fn read(&mut self) -> storage::Result<Option<Chunk>> {
-        let (chunk, through) = match &mut self.source {
-            Source::Pairs(scan) => {
-                let pairs = take(scan, self.chunk_bytes, |(key, value)| key.len() + value.len())?;
-                let Some((through, _)) = pairs.last().cloned() else { return Ok(None) };
-                // The receiver would refuse a damaged value again and again, and the sender would never learn why.
-                check_values(self.check, pairs.iter().map(|(key, value)| (&key[..], &value[..])))?;
-                (Chunk::new(pairs), through)
+        let blocks = take(&mut self.source, self.chunk_bytes, |block| block.handled_bytes)?;
+        // Even a stream without blocks has a chunk, by which the receiver checks its position.
+        if self.count == 0 {
+            for block in &blocks {
+                check_values(self.check, storage::import(block.bytes.clone())?.pairs())?;
             }
-            Source::Blocks(scan) => {
-                let blocks = take(scan, self.chunk_bytes, |block| block.handled_bytes)?;
-                // Even a stream without blocks has a chunk, by which the receiver checks its position.
-                if self.count == 0 {
-                    for block in &blocks {
-                        check_values(self.check, storage::import(block.bytes.clone())?.pairs())?;
-                    }
-                } else if blocks.is_empty() {
-                    return Ok(None);
-                } else {
-                    self.attempt.is_worth_resuming.store(true, Ordering::SeqCst);
-                }
-                let through = blocks.last().map_or(&self.position, |block| &block.bound).clone();
-                let (after, exported) =
-                    (self.position.clone(), blocks.into_iter().map(|block| block.bytes).collect());
-                (
-                    Chunk::of_blocks(Blocks {
-                        after,
-                        through: through.clone(),
-                        exported,
-                        priority: self.attempt.task.priority(),
-                    }),
-                    through,
-                )
-            }
-        };
+        } else if blocks.is_empty() {
+            return Ok(None);
+        } else {
+            self.attempt.is_worth_resuming.store(true, Ordering::SeqCst);
+        }
+        let through = blocks.last().map_or(&self.position, |block| &block.bound).clone();
+        let (after, exported) =
+            (self.position.clone(), blocks.into_iter().map(|block| block.bytes).collect());
+        let chunk = Chunk::of_blocks(Blocks {
+            after,
+            through: through.clone(),
+            exported,
+            priority: self.attempt.task.priority(),
+        });
         self.advance(&chunk, through)?;
         Ok(Some(chunk))
     }
@@ -232,7 +210,7 @@ impl Chunks {
         if self.count == 0 {
             *total = stored(&[], None)?;
         }
-        if chunk.blocks.is_none() || self.count.is_multiple_of(CHUNKS_PER_MEASUREMENT) {
+        if self.count.is_multiple_of(CHUNKS_PER_MEASUREMENT) {
             *estimated = measured.1 + stored(&measured.0, Some(key_after(&through)))?;
             *measured = (through.clone(), *estimated);
         } else {

@@ -22,8 +22,6 @@ pub trait ExecutionBackend: Send + Sync + 'static {
     fn new_object_id(&self) -> ObjectId;
     /// Advances the clock to a time that a client has received from another node.
     fn observe_cluster_time(&self, time: Timestamp);
-    /// How deeply documents and commands may nest in this cluster.
-    fn nesting(&self) -> base::versions::Nesting;
     /// Closes the cursors of the sessions that `ended` selects by their id and their user.
     fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool);
     /// Closes the cursors that a connection has opened, and aborts the transactions that it has started, unless their commit was sent.
@@ -43,10 +41,6 @@ impl ExecutionBackend for Router {
         Box::pin(async move {
             self.cluster.threads.offload(cx).await;
         })
-    }
-
-    fn nesting(&self) -> base::versions::Nesting {
-        self.cluster.catalog.nesting()
     }
 
     fn operation_time(&self) -> Timestamp {

@@ -10,9 +10,4 @@ impl Router {
     pub fn set_script_host(&self, host: &'static dyn ScriptHost) {
         assert!(self.cluster.contexts.script_host.set(host).is_ok(), "a node has one host");
     }
-
-    /// Whether the cluster's version has scripts.
-    pub fn knows_scripts(&self) -> bool {
-        self.cluster.catalog.has(Feature::Scripts)
-    }
 }

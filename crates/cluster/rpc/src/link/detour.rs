@@ -59,7 +59,7 @@ impl Link {
     /// Asks some nodes in the background whether they reach the peer, if that is due. The nearest come first, and all get their turn.
     pub(super) fn look_for_relay(&self, detour: &mut Detour) {
         let is_due = detour.search.is_none() && detour.due.is_none_or(|due| Instant::now() >= due);
-        if !is_due || !self.context.version.get().has(Feature::Relays) {
+        if !is_due {
             return;
         }
         let nodes = self.context.presence.direct();

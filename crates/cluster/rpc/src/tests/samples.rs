@@ -177,7 +177,7 @@ pub(super) fn scan() -> ScanCommand {
         keep: true,
         tail_wait_ms: Some(u64::MAX),
         annotated: true,
-        rearranged: true,
+
         stages: Some(shard_part()),
         others: Some(vec![(ShardId(COUNTER_MAX), Epoch(2))]),
     }
@@ -208,7 +208,7 @@ fn scan_of_stages() -> ScanCommand {
         keep: false,
         tail_wait_ms: None,
         annotated: false,
-        rearranged: false,
+
         stages: None,
         others: None,
         ..scan()

@@ -290,7 +290,7 @@ impl ShardClient {
             at: cx.at.chosen().map(|at| at.as_known().into_owned()),
             written: None,
             lock_wait_us: cx.offload.lock_wait_us(),
-            cutoff: cx.reads.cutoff.time().filter(|_| self.cluster.catalog.has(Feature::ReadCutoffs)),
+            cutoff: cx.reads.cutoff.time(),
         }
     }
 
@@ -398,9 +398,7 @@ impl ShardClient {
             reason = cx.cancelled(&self.cluster.clock) => Err(PeerFailure::Refused { error: reason.error(), primary: None }),
         };
         // A failure does not tell how long the write has waited for locks, so all of its time counts.
-        if let Some((before, began)) =
-            waited.filter(|_| has_failure(&answer) && self.cluster.catalog.has(Feature::TransactionLocks))
-        {
+        if let Some((before, began)) = waited.filter(|_| has_failure(&answer)) {
             cx.offload.note_lock_wait(before + self.cluster.clock.monotonic().since(began));
         }
         answer

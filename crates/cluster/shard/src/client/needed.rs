@@ -32,11 +32,7 @@ pub(super) fn written(
     let are_many =
         writes.kept_bytes(shard_ref.shard) > FEW_BYTES || unique && writes.size().bytes > FEW_BYTES as u64;
     let documents = are_many.then(|| named_documents(operation)).flatten();
-    let is_cached = are_many
-        && !events
-        && (unique || documents.is_none())
-        && writes.owner().is_some()
-        && catalog.has(Feature::CachedTransactions);
+    let is_cached = are_many && !events && (unique || documents.is_none()) && writes.owner().is_some();
     writes.message_for(&shard_ref.record, shard_ref.shard, Needed { documents, unique, events, is_cached })
 }
 
@@ -45,9 +41,7 @@ fn named_documents(operation: &Operation) -> Option<BTreeSet<Bytes>> {
     match operation {
         Operation::Write(command) => command.statements.iter().map(written_document).collect(),
         Operation::FindAndModify(command) => Some([written_document(&command.statement)?].into()),
-        Operation::Scan(scan) if scan.pipeline.is_empty() && scan.after.is_none() => {
-            Some([read_document(&scan.read)?].into())
-        }
+        Operation::Scan(scan) if scan.after.is_none() => Some([read_document(&scan.read)?].into()),
         // The cursor has its view.
         Operation::Continue { .. } => Some(BTreeSet::new()),
         _ => None,

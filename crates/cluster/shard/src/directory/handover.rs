@@ -31,9 +31,7 @@ impl Directory {
     pub async fn announce_seal(&self, collection: CollectionId, reshard: ReshardId, source: &ShardHandle) {
         let (catalog, shard) = (self.cluster.catalog.copy(), source.shard());
         let announce = async {
-            let record = catalog
-                .collection(collection)
-                .filter(|_| self.cluster.catalog.has(Feature::SmoothSwitches))?;
+            let record = catalog.collection(collection)?;
             let running = record.reshard.as_ref().filter(|running| {
                 running.id == reshard && running.shard_key == record.shard_key && running.options.is_none()
             })?;

@@ -106,9 +106,7 @@ impl Directory {
 
     /// On return, no directory shard answers for an index that the record has dropped. Only then may a shard stop registering its keys.
     pub(crate) async fn revoke(&self, record: &Arc<CollectionRecord>) -> Result<()> {
-        if !self.cluster.catalog.has(Feature::KeyDirectory)
-            || self.cluster.host.has_bug(Bug::DroppedIndexNotRevoked)
-        {
+        if self.cluster.host.has_bug(Bug::DroppedIndexNotRevoked) {
             return Ok(());
         }
         self.ask(&OperationContext::default(), &to_all(record, &DirectoryCommand::Revoke(Layout::of(record))))

@@ -94,9 +94,7 @@ impl Directory {
             was_former: false,
             misses: 0,
         };
-        if let Some((term, node)) = replica.transferred_from(term)
-            && self.cluster.catalog.has(Feature::SmoothSwitches)
-        {
+        if let Some((term, node)) = replica.transferred_from(term) {
             let predecessor = Predecessor { location: Location::of(own.placement()), term, node };
             partition.add_predecessor(own, predecessor, &self.table_memory);
         }

@@ -22,11 +22,7 @@ impl Directory {
         let mut waiting =
             Vec::from_iter(shards.into_iter().map(|shard| (shard, DirectoryCommand::Sessions(Bytes::new()))));
         let (mut newest, mut pages) = (BTreeMap::new(), 0);
-        while self.cluster.catalog.has(Feature::KeyDirectory)
-            && !waiting.is_empty()
-            && newest.len() < SESSIONS_MAX
-            && pages < PAGES_MAX
-        {
+        while !waiting.is_empty() && newest.len() < SESSIONS_MAX && pages < PAGES_MAX {
             let asked = waiting.split_off(waiting.len().saturating_sub(SCANS_MAX));
             pages += asked.len();
             let replies = self.ask(&OperationContext::default(), &asked).await.unwrap_or_default();

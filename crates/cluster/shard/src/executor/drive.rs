@@ -77,7 +77,7 @@ impl Executor {
         request: &ReadRequest,
         is_export: bool,
     ) -> Result<Plan> {
-        let plan = self.views.step_of(members, plan(state, view, request, self.cluster.catalog.version()))?;
+        let plan = self.views.step_of(members, plan(state, view, request))?;
         // The primaries share a long scan, and its calls do not matter, unless they carry every document.
         if members.first.source == ReadSource::Leased
             && !(is_export && self.cluster.host.has_spare_cache())

@@ -85,7 +85,6 @@ impl Reader {
         let variables = self.cluster.contexts.for_read(cx, shard_ref, &command.read).variables;
         let pipeline = Pipeline::parse(&command.pipeline, &variables)?;
         let tree = LogicalPlan::new(Some(Box::new(command.read.clone())), &command.pipeline, pipeline, None)
-            .for_version(self.cluster.catalog.version())
             .optimized(&variables)?;
         let exchange = tree.exchange.as_ref().expect("the plan has a read");
         let mut read = exchange.read.clone();
@@ -133,9 +132,7 @@ impl Reader {
         let recorder = (!part.stages.is_empty()).then(|| StepRecorder::new(&self.cluster.clock));
         let (running, unusable) = match shard {
             Some((members, view, state)) => {
-                let plan = self
-                    .views
-                    .step_of(&members, plan(&state, &view, &request, self.cluster.catalog.version()))?;
+                let plan = self.views.step_of(&members, plan(&state, &view, &request))?;
                 let unusable = unusable_indexes(&state, &request, &plan);
                 let is_counted = request.demand == Demand::Number;
                 let observer = recorder.clone().map(|recorder| recorder as _);

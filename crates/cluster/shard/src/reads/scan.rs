@@ -22,7 +22,7 @@ use query::plan::Access;
 use query::position::Position;
 use query::read::ReadRequest;
 use query::state::ShardState;
-use query::tree::{ShardStages, legacy};
+use query::tree::ShardStages;
 use replica::ReadView;
 use storage::misses::Misses;
 
@@ -153,6 +153,12 @@ impl Reader {
         shard_ref: Option<&ShardRef>,
         command: &ScanCommand,
     ) -> Result<(Box<ReadRequest>, Output)> {
+        if !command.pipeline.is_empty() {
+            return Err(Error::new(
+                base::Code::STALE_CONFIG,
+                "the router does not know the version of the cluster yet",
+            ));
+        }
         let mut request = self.cluster.contexts.parse_read(cx, shard_ref, &command.read)?;
         if let Some(after) = &command.after {
             request.after = Position::decode(after)?;
@@ -169,11 +175,6 @@ impl Reader {
                 (ShardStages::parse(stages, &request.context.variables)?, command.annotated);
             choose_key(&mut part.stages, shard_ref)?;
             part.direct(&mut request);
-        } else if !command.pipeline.is_empty() {
-            let mut parsed = Pipeline::parse(&command.pipeline, &request.context.variables)?;
-            choose_key(&mut parsed.stages, shard_ref)?;
-            (part, is_annotated) = legacy::shard_part(parsed, command.rearranged, &mut request);
-            is_annotated |= command.annotated;
         }
         if projection.is_some() && !command.read.return_key {
             request.need_only(projection.as_ref(), None);
@@ -195,7 +196,7 @@ impl Reader {
         let (request, mut output) = self.parse_scan(cx, shard_ref, command)?;
         output.quota = quota;
         let Some((members, view)) = shard else { return Ok(Planned::Complete(Vec::new())) };
-        let is_find = command.stages.is_none() && command.pipeline.is_empty();
+        let is_find = command.stages.is_none();
         let plan =
             self.executor.plan_on(cx, &members, &view, &request, is_find && is_export(&command.read))?;
         output.columns =

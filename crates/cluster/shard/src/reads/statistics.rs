@@ -62,11 +62,7 @@ impl Reader {
             indexes: indexes.collect::<Result<_>>()?,
             shards: 1,
             columns: self.cluster.columns.stats(self.cluster.replicas.shard_of(shard_ref)?.keyspace()),
-            compressor: self
-                .cluster
-                .catalog
-                .has(Feature::Compressors)
-                .then(|| compressor.as_str().to_owned()),
+            compressor: Some(compressor.as_str().to_owned()),
             series,
             index_uses: self.executor.index_uses.of(shard_ref.shard, live_indexes(&shard_ref.record)),
             capped: shard_ref.record.options.capped,

@@ -139,14 +139,9 @@ impl Participant {
             at = ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(empty)))));
         }
         let cx = OperationContext { at, reads: Default::default(), ..cx.clone() };
-        let has_directory = self.cluster.catalog.has(Feature::KeyDirectory);
-        let mut asked = match has_directory && new.is_none() {
-            true => self.keys_by_location(&cx, &ShardRef::of_placement(record, placement), &keys).await?,
-            false if new.is_some() => BTreeMap::new(),
-            false => {
-                self.directory.note_unregistered(shard.shard());
-                (0..record.shard_map.shards.len()).map(|position| (position, keys.clone())).collect()
-            }
+        let mut asked = match new {
+            None => self.keys_by_location(&cx, &ShardRef::of_placement(record, placement), &keys).await?,
+            Some(_) => BTreeMap::new(),
         };
         for there in written.iter().filter(|there| there.staged.is_some()) {
             let position =

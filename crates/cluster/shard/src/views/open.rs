@@ -175,7 +175,6 @@ impl Views {
         if let Some(writes) = &at.writes
             && writes.owner().is_some()
             && writes.is_received()
-            && self.cluster.catalog.has(Feature::CachedTransactions)
         {
             writes.reply_closed(
                 self.cluster.replicas.step(shard_ref.shard, view.applied_index().map_err(Failure::from))?,

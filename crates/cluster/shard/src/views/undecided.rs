@@ -408,11 +408,7 @@ impl Views {
         };
         let mut slices = 0;
         for (view, state) in [(view, state.as_ref()), (&after.0, &after.1)] {
-            let Ok(plan) = self
-                .cluster
-                .replicas
-                .step(shard_ref.shard, plan(state, view, &all, self.cluster.catalog.version()))
-            else {
+            let Ok(plan) = self.cluster.replicas.step(shard_ref.shard, plan(state, view, &all)) else {
                 return Ok(true);
             };
             let mut read = ShardRead::new(plan, Box::new(all.clone()), Output::default(), Arc::clone(view));

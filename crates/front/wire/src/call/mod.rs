@@ -3,7 +3,6 @@
 //! `dispatch` creates a [`Call`] for each request, and the command files read it. All fields are declared by the
 //! command and have the declared types. Documents taken from a call share the memory of the message.
 
-mod nesting;
 mod refused_start;
 mod spec;
 mod stable_api;
@@ -140,7 +139,7 @@ impl<'a> Call<'a> {
         call.sequences = &request.sequences;
         call.exhaust_allowed = request.exhaust_allowed;
         call.check_sequences()?;
-        call.check_nesting(request)?;
+
         call.fields.check_required(|name| request.sequences.iter().any(|sequence| sequence.name == name))?;
         call.read_generic(control.started)?;
         refused_start::resume(&mut call, request);

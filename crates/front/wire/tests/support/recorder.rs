@@ -231,10 +231,6 @@ impl ExecutionBackend for Recorder {
         Box::pin(async move {})
     }
 
-    fn nesting(&self) -> base::versions::Nesting {
-        base::versions::Nesting::of_version(self.version.lock().unwrap_or(base::versions::SUPPORTED.max))
-    }
-
     fn operation_time(&self) -> base::Timestamp {
         base::Timestamp { seconds: 1_700_000_000, counter: self.times.fetch_add(1, Ordering::Relaxed) + 1 }
     }

@@ -84,8 +84,7 @@ impl Splitter {
             let nearly = || joins.then(|| format!("{} bytes, nearly {limit}", held.load.bytes));
             let Some(cause) = cause.or_else(nearly) else { continue };
             let into = parts(model, shard);
-            let fits = model.catalog.has(Feature::ParallelSplits)
-                && self.targets + into <= targets_max(model)
+            let fits = self.targets + into <= targets_max(model)
                 && held.primary.is_some_and(|node| self.sources[node] < model.settings.moves_per_node_max);
             if fits || may_exceed && proposals.is_empty() {
                 self.targets += into;

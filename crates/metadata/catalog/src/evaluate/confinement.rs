@@ -34,16 +34,6 @@ pub(super) fn open_archive(catalog: &Catalog, batch: &mut KvBatch, database: &st
     Ok(Reply::Done)
 }
 
-/// Creates the archive of an area, or the general one, as clusters before version 20 have them.
-pub(super) fn create_archive(catalog: &Catalog, batch: &mut KvBatch, area: Option<&str>) -> Result<Reply> {
-    catalog.gate().check_change_logs()?;
-    if catalog.archive(area).is_none() && !catalog.has(Feature::Confinement) {
-        let record = new_archive(catalog, batch, area, &catalog.policies().of(&archive_name(area)))?;
-        put_collection(batch, &record);
-    }
-    Ok(Reply::Done)
-}
-
 fn new_archive(
     catalog: &Catalog,
     batch: &mut KvBatch,
@@ -60,10 +50,7 @@ pub(super) fn check_archive(catalog: &Catalog, collection: CollectionId, key: Op
         Some(record) => catalog.confinement().open_archive_of(&record.namespace.database),
         None => catalog.archive(key).filter(|archive| !catalog.confinement().is_outdated_archive(archive)),
     };
-    match !catalog.has(Feature::Confinement)
-        || key == Some(NO_ARCHIVE)
-        || right.is_some_and(|right| right.archive_key() == key)
-    {
+    match key == Some(NO_ARCHIVE) || right.is_some_and(|right| right.archive_key() == key) {
         true => Ok(()),
         false => Err(moved_on("the archive was replaced")),
     }

@@ -38,9 +38,6 @@ pub(super) fn create_collection(
     if drops_seen != catalog.counters.drops {
         return Err(moved_on("collections were dropped"));
     }
-    if !options.is_empty() || sharding.is_some() {
-        catalog.gate().check_collection_options()?;
-    }
     let policy = catalog.policies().of(namespace);
     let record = new_collection(catalog, batch, namespace, &policy, (uuid, time), options, sharding)?;
     put_collection(batch, &record);
@@ -57,7 +54,7 @@ pub(super) fn new_collection(
     options: &CollectionOptions,
     sharding: Option<&Sharding>,
 ) -> Result<CollectionRecord> {
-    let indexes = indexes::first_indexes(catalog, &options.collation)?;
+    let indexes = indexes::first_indexes(&options.collation);
     let count = sharding.map_or(1, |sharding| sharding.shards.max(1));
     let ranges = HashRange::WHOLE.split(count as usize);
     let mut counters = catalog.counters;
@@ -90,18 +87,18 @@ pub(super) fn new_collection(
         search_index_changes: 0,
         key_choice: None,
         log: crate::CollectionLog::default(),
-        created: catalog.has(Feature::History).then_some(time),
+        created: Some(time),
         kept_drop: None,
         is_restored: false,
         is_fenced: false,
     };
     record.log = log::first_log(catalog, &record);
-    implicit::add_implicit_indexes(catalog, &mut record, IndexState::Ready);
+    implicit::add_implicit_indexes(&mut record, IndexState::Ready);
     // A restore states the option, unless its series never had it.
-    if catalog.uses_buckets(options) && !namespace.collection.starts_with(RESTORE_PREFIX) {
+    if options.time_series.is_some() && !namespace.collection.starts_with(RESTORE_PREFIX) {
         record.options.sorts_sources.get_or_insert(true);
     }
-    record.births.extend(first_birth(&record, catalog.uses_buckets(options)));
+    record.births.extend(first_birth(&record, options.time_series.is_some()));
     counters.collection = record.id.next();
     batch.put(COUNTERS_KEY, encode(&counters));
     Ok(record)

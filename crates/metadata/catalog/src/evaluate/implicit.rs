@@ -5,17 +5,16 @@
 
 use base::versions::Feature;
 
-use super::legacy;
 use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyKind};
 
 type Key = Vec<(String, KeyKind)>;
 
 /// Adds the implicit indexes that a collection lacks, in this state. A reshard adds them at its end.
-pub(super) fn add_implicit_indexes(catalog: &Catalog, record: &mut CollectionRecord, state: IndexState) {
-    if !catalog.has(Feature::RichEntries) || record.reshard.is_some() {
+pub(super) fn add_implicit_indexes(record: &mut CollectionRecord, state: IndexState) {
+    if record.reshard.is_some() {
         return;
     }
-    for key in wanted(catalog, record) {
+    for key in wanted(record) {
         if record.indexes.iter().any(|(spec, state)| state.is_live() && serves(spec, &key)) {
             continue;
         }
@@ -32,8 +31,8 @@ pub(super) fn add_implicit_indexes(catalog: &Catalog, record: &mut CollectionRec
 
 /// Drops the implicit indexes that have lost their purpose. Not called when the shard key changes, because cursors may still use the
 /// index of the former one.
-pub(super) fn drop_needless(catalog: &Catalog, record: &mut CollectionRecord) {
-    let wanted = wanted(catalog, record);
+pub(super) fn drop_needless(record: &mut CollectionRecord) {
+    let wanted = wanted(record);
     for (spec, state) in &mut record.indexes {
         if spec.options.is_implicit && !spec.is_unique_ids_index() && !wanted.contains(&spec.key) {
             *state = IndexState::Dropping;
@@ -42,15 +41,12 @@ pub(super) fn drop_needless(catalog: &Catalog, record: &mut CollectionRecord) {
     }
 }
 
-fn wanted(catalog: &Catalog, record: &CollectionRecord) -> Vec<Key> {
+fn wanted(record: &CollectionRecord) -> Vec<Key> {
     let ascending = |path: &String| (path.clone(), KeyKind::Ascending);
     let shard_key: Key = record.key_pattern.keys().map(ascending).collect();
     let shard_key = Some(shard_key).filter(|key| key.first().is_some_and(|(path, _)| path != "_id"));
-    // Until a cluster has buckets, expiry adds an index by time that clients see.
-    let is_left_to_expiry = record.options.expire_after_s.is_some() && !catalog.uses_buckets(&record.options);
-    let series = record.options.time_series.as_ref().filter(|_| !is_left_to_expiry);
-    let time = series.map(|series| vec![ascending(&series.time_field)]);
-    shard_key.into_iter().chain(time).chain(legacy::vector_keys(catalog, record)).collect()
+    let time = record.options.time_series.as_ref().map(|series| vec![ascending(&series.time_field)]);
+    shard_key.into_iter().chain(time).collect()
 }
 
 /// Whether an index finds the documents with given values of a key as well as an index of this key.

@@ -16,21 +16,14 @@ use crate::state::{Catalog, put_collection};
 use crate::{CollectionRecord, IndexFailure, IndexOptions, IndexSpec, IndexState, Reply, ShardPlacement};
 
 /// The index on `_id` of a new collection. It has the collection's collation.
-pub(super) fn first_indexes(
-    catalog: &Catalog,
-    collation: &Collation,
-) -> Result<Vec<(IndexSpec, IndexState)>> {
+pub(super) fn first_indexes(collation: &Collation) -> Vec<(IndexSpec, IndexState)> {
     let mut index = IndexSpec::id_index();
     if collation.is_simple() {
-        return Ok(vec![(index, IndexState::Ready)]);
-    }
-    if !catalog.has(Feature::IndexOptions) {
-        let message = "a collation needs all nodes to run this release: upgrade the others first";
-        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        return vec![(index, IndexState::Ready)];
     }
     index.options.collation = Some(collation.clone());
     let entries = IndexSpec::collated_id_index(collation.clone());
-    Ok(vec![(index, IndexState::Ready), (entries, IndexState::Ready)])
+    vec![(index, IndexState::Ready), (entries, IndexState::Ready)]
 }
 
 pub(super) fn add_indexes(
@@ -48,7 +41,7 @@ pub(super) fn add_indexes(
         let collation = index.options.collation.take().unwrap_or_else(|| record.collation().clone());
         index.options.collation = (!collation.is_simple()).then_some(collation);
         for (_, kind) in &index.key {
-            kind.properties().kind.complete(&mut index.options, catalog.cluster.version);
+            kind.properties().kind.complete(&mut index.options);
         }
         let index = &index;
         index_rules::check(&record.options, index)?;
@@ -58,7 +51,7 @@ pub(super) fn add_indexes(
         if drops_seen != record.index_drops {
             return Err(moved_on("indexes were dropped"));
         }
-        check_may_add(catalog, &record, index)?;
+        check_may_add(&record)?;
         let spec = index.clone().with_id(record.next_index);
         added.push(spec.id);
         record.next_index = spec.id.next();
@@ -98,8 +91,7 @@ pub(super) fn change_index(
         return Err(moved_on("the index was changed"));
     }
     let changed = IndexSpec { options: options.clone(), ..spec.clone() };
-    check_supports_index(catalog, &changed)?;
-    check_unique(catalog, &record, &changed)?;
+
     let same =
         |spec: &IndexSpec| spec.id != index && !spec.options.is_implicit && spec.has_same_signature(&changed);
     if let Some(other) = record.indexes.iter().find(|(spec, state)| state.is_live() && same(spec)) {
@@ -204,40 +196,13 @@ pub(super) fn forget_indexes(
     Reply::Done
 }
 
-/// Fails when a node does not know this kind of index, when the shards could not enforce its uniqueness, or when
-/// the collection is being resharded.
-fn check_may_add(catalog: &Catalog, record: &CollectionRecord, index: &IndexSpec<()>) -> Result<()> {
-    check_supports_index(catalog, index)?;
+/// Fails when the collection is being resharded.
+fn check_may_add(record: &CollectionRecord) -> Result<()> {
     if record.reshard.is_some() {
         let message = format!("{} is being resharded; create the index after that", record.namespace);
         return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
     }
-    check_unique(catalog, record, &index.clone().with_id(record.next_index))
-}
-
-/// Fails when a node does not know this kind of index.
-fn check_supports_index<Id>(catalog: &Catalog, index: &IndexSpec<Id>) -> Result<()> {
-    if index.is_known_in(catalog.cluster.version) {
-        return Ok(());
-    }
-    let message = "this kind of index needs all nodes to run this release: upgrade the others first";
-    Err(Error::new(Code::ILLEGAL_OPERATION, message))
-}
-
-fn check_unique(catalog: &Catalog, record: &CollectionRecord, spec: &IndexSpec) -> Result<()> {
-    if record.is_sharded() { check_enforceable(catalog, spec, &record.shard_key) } else { Ok(()) }
-}
-
-/// Fails when a node could not keep the index unique over several shards with this shard key.
-pub(super) fn check_enforceable(catalog: &Catalog, spec: &IndexSpec, shard_key: &[String]) -> Result<()> {
-    if catalog.has(Feature::GlobalUniqueIndexes) || spec.is_unique_by_shard(shard_key) {
-        return Ok(());
-    }
-    let message = format!(
-        "the unique index {} lacks the shard key, which needs all nodes to run this release: upgrade the others first",
-        spec.name
-    );
-    Err(Error::new(Code::ILLEGAL_OPERATION, message))
+    Ok(())
 }
 
 /// Whether this index exists. Fails when its name belongs to another one, or when it exists with another name or other

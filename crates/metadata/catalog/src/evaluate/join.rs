@@ -31,22 +31,20 @@ pub(super) fn found(
         return Err(Error::new(Code::INVALID_OPTIONS, message));
     }
     let (name, version) = (name.to_owned(), facts.versions.max);
-    let balancer = crate::BalancerSettings::first(version);
+    let balancer = crate::BalancerSettings { automatic_keys: true, ..Default::default() };
     let cluster = ClusterRecord {
         name,
         replication_factor,
         version,
         balancer,
-        has_witnesses: version.has(Feature::Witnesses),
+        has_witnesses: true,
         ..ClusterRecord::default()
     };
     batch.put(CLUSTER_KEY, encode(&cluster));
     let node =
         NodeRecord::new(NodeId(1), with_name(catalog, NodeId(1), facts).at_version(version), String::new());
     put_node(batch, &node);
-    if version.has(Feature::History) {
-        settings::put_setting(batch, &SettingChange::set(HISTORY_ENABLED.name, true)?)?;
-    }
+    settings::put_setting(batch, &SettingChange::set(HISTORY_ENABLED.name, true)?)?;
     Ok(Reply::Node(Box::new(node)))
 }
 
@@ -70,7 +68,7 @@ pub(super) fn join_node(
         );
         return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
     }
-    witnesses::check_role(catalog, facts, named.map(AsRef::as_ref))?;
+    witnesses::check_role(facts, named.map(AsRef::as_ref))?;
     let mut counters = catalog.counters;
     // From the first authority on, every node gets a certificate when it joins.
     let certified = catalog.trust.authority().is_some();

@@ -101,7 +101,6 @@ pub(super) fn drop_database(
     drops_seen: u64,
     occasion: Occasion<'_>,
 ) -> Result<Reply> {
-    catalog.gate().check_change_logs()?;
     if drops_seen != catalog.counters.drops {
         return Err(moved_on("collections were dropped"));
     }
@@ -159,7 +158,7 @@ pub fn apply_logged(
         catalog.apply(&owed)?;
         batch.ops.append(&mut owed.ops);
     }
-    if !catalog.has(Feature::ChangeLog) || catalog.cluster.is_read_only {
+    if catalog.cluster.is_read_only {
         return Ok(());
     }
     let time = position.time;
@@ -186,7 +185,7 @@ pub fn apply_logged(
             undone_drops: Vec::new(),
             stored_access,
         };
-        if catalog.has(Feature::WholeUndos) && catalog.logging().keeps_history() {
+        if catalog.logging().keeps_history() {
             before.add_history(catalog, stamp, &mut record);
         }
         let value = encode(&record);
@@ -320,12 +319,7 @@ impl Before {
         }
         for (namespace, old) in &self.views {
             let view = now.view(namespace).map(Arc::as_ref);
-            changes.push(DefinitionChange::of_view(
-                namespace.clone(),
-                old.is_some(),
-                view,
-                now.cluster.version,
-            ));
+            changes.push(DefinitionChange::of_view(namespace.clone(), old.is_some(), view));
         }
         if let Command::LogMoved { collection, shard, newest, archive } = command {
             let (newest, area) = (Some(*newest), Some(archive.clone()));

@@ -514,20 +514,15 @@ fn set_replication_factor(
             "the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {factor}"
         )));
     }
-    let has_witnesses = catalog.has(Feature::Witnesses);
-    if (factor, has_witnesses) == (catalog.cluster.replication_factor, catalog.cluster.has_witnesses) {
+    if factor == catalog.cluster.replication_factor && catalog.cluster.has_witnesses {
         return Ok(());
     }
     if changes_seen != catalog.cluster.factor_changes {
         let message = "the replication factor was changed since the proposer read the catalog";
         return Err(Error::new(Code::WRITE_CONFLICT, message));
     }
-    let cluster = ClusterRecord {
-        replication_factor: factor,
-        factor_changes: changes_seen + 1,
-        has_witnesses,
-        ..catalog.cluster.as_ref().clone()
-    };
+    let cluster =
+        ClusterRecord { replication_factor: factor, has_witnesses: true, ..catalog.cluster.as_ref().clone() };
     batch.put(CLUSTER_KEY, encode(&cluster));
     let after = catalog.after(batch)?;
     let lacks_vote =
@@ -546,9 +541,6 @@ fn set_replication_factor(
 
 fn change_balancer(catalog: &Catalog, batch: &mut KvBatch, settings: BalancerSettings) -> Result<()> {
     settings.check()?;
-    if settings.automatic_keys {
-        catalog.gate().check_placement_keys()?;
-    }
     if settings != catalog.cluster.balancer {
         let cluster = ClusterRecord { balancer: settings, ..catalog.cluster.as_ref().clone() };
         batch.put(CLUSTER_KEY, encode(&cluster));

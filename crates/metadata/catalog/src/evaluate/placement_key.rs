@@ -1,7 +1,7 @@
 //! Chooses placement keys, and keeps the choice in step with the reshards of a collection (`query::placement_key`).
 //!
 //! Always holds: a collection has the index that keeps `_id` unique while it has a placement key. The targets of the first reshard to
-//! such a key derive that index. Before cluster version 23, the sources build it first.
+//! such a key derive that index.
 
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
@@ -20,7 +20,6 @@ pub(super) fn choose_key(
     choice: &KeyChoice,
     key_seen: Option<&[String]>,
 ) -> Result<Reply> {
-    catalog.gate().check_placement_keys()?;
     let mut record = active_collection(catalog, collection)?;
     let last = record.key_choice.as_ref();
     if last.is_some_and(|last| {
@@ -50,7 +49,7 @@ pub(super) fn choose_key(
         true => record.shard_key.clone(),
         false => key_names(choice.path(), record.shard_map.epoch.next()),
     };
-    let is_derived = catalog.has(Feature::IngestedTargets) && record.ids_to_derive(&key).is_some();
+    let is_derived = record.ids_to_derive(&key).is_some();
     if choice.path().is_some() && record.placed_ids().is_none() && !is_derived {
         record.indexes.push((IndexSpec::placed_ids_index().with_id(record.next_index), IndexState::Building));
         record.next_index = record.next_index.next();
@@ -62,10 +61,9 @@ pub(super) fn choose_key(
 }
 
 /// Fails with `CannotSplit` (147) if a plan would break a rule of placement keys.
-pub(super) fn check_plan(catalog: &Catalog, record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
-    let derives_ids = catalog.has(Feature::IngestedTargets)
-        && record.pending_key() == Some(&plan.shard_key[..])
-        && record.ids_to_derive(&plan.shard_key).is_some();
+pub(super) fn check_plan(record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
+    let derives_ids =
+        record.pending_key() == Some(&plan.shard_key[..]) && record.ids_to_derive(&plan.shard_key).is_some();
     let is_split = plan.only_splits(record);
     let is_anew = plan.shard_key != record.shard_key
         && plan.targets.len() > 1

@@ -14,7 +14,7 @@ use super::drops::{Circumstance, Occasion};
 use super::preconditions::{active_collection, moved_on};
 use super::{confinement, drops, reshard, revise, views};
 use crate::state::{Catalog, Counters, put_collection, put_counters};
-use crate::{CollectionRecord, CollectionState, Failure, Rearrangement, Reply, Restore, ViewRecord};
+use crate::{CollectionRecord, CollectionState, Failure, Rearrangement, Reply, ViewRecord};
 
 pub(super) fn fence_collections(
     catalog: &Catalog,
@@ -65,31 +65,6 @@ pub(super) fn rearrange(
         }
     }
     put_arrangement(catalog, batch, wanted, (drops_seen, token), occasion)
-}
-
-/// The command of the cluster's versions 19 and 20, which have no fences.
-pub(super) fn restore_collections(
-    catalog: &Catalog,
-    batch: &mut KvBatch,
-    restores: &[Restore],
-    (drops_seen, token): (u64, u64),
-    occasion: Occasion<'_>,
-) -> Result<Reply> {
-    let mut wanted = Rearrangement::default();
-    for Restore { collection, to, holder, holder_to } in restores {
-        wanted.collections.push((*collection, Some(to.clone())));
-        wanted.collections.extend(holder.map(|holder| (holder, holder_to.clone())));
-    }
-    if is_arranged(catalog, &wanted, token) {
-        return Ok(Reply::Done);
-    }
-    for Restore { collection, to, holder, .. } in restores {
-        catalog.collection(*collection).filter(|record| record.can_be_restored()).ok_or_else(not_kept)?;
-        if catalog.find(to).map(|record| record.id) != *holder {
-            return Err(taken(to));
-        }
-    }
-    put_arrangement(catalog, batch, &wanted, (drops_seen, token), occasion)
 }
 
 /// Whether an earlier copy of the command has done it.

@@ -20,10 +20,6 @@ pub(super) fn replace_replica(
     shard: ShardId,
     damaged: ReplicaId,
 ) -> Result<Reply> {
-    if !catalog.has(Feature::SelfRepair) {
-        let message = "replicas cannot be replaced until all nodes of the cluster are upgraded";
-        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-    }
     let (mut record, position) = nodes::shard_to_change(catalog, shard)?;
     let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(Reply::Done) };
     let is_alone = placement.members().all(|placed| placed.replica == damaged);
@@ -118,16 +114,9 @@ mod tests {
     }
 
     #[test]
-    fn neither_an_only_replica_is_replaced_nor_one_in_an_old_cluster() {
-        for mut catalog in [
-            cluster(2, SUPPORTED),
-            cluster(4, Versions { max: Feature::SelfRepair.since().previous(), ..SUPPORTED }),
-        ] {
-            let first = placement(&catalog).replicas[0].replica;
-            assert_eq!(
-                replace(&mut catalog, first).map_err(|error| error.code),
-                Err(Code::ILLEGAL_OPERATION)
-            );
-        }
+    fn an_only_replica_is_not_replaced() {
+        let mut catalog = cluster(2, SUPPORTED);
+        let first = placement(&catalog).replicas[0].replica;
+        assert_eq!(replace(&mut catalog, first).map_err(|error| error.code), Err(Code::ILLEGAL_OPERATION));
     }
 }

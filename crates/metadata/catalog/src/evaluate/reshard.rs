@@ -54,11 +54,11 @@ pub(super) fn begin_reshard(
         return Err(Error::new(Code::WRITE_CONFLICT, message));
     }
     let mut groups = plan.groups(&record);
-    if groups.len() == 1 || !catalog.has(Feature::ParallelSplits) {
+    if groups.len() == 1 {
         groups.clear();
     }
-    check_plan(catalog, &record, plan, &groups)?;
-    placement_key::check_plan(catalog, &record, plan)?;
+    check_plan(&record, plan, &groups)?;
+    placement_key::check_plan(&record, plan)?;
     if changes_nothing(&record, plan) {
         if record.key_pattern != plan.key_pattern {
             placement_key::forget(&mut record);
@@ -66,8 +66,8 @@ pub(super) fn begin_reshard(
         record.key_pattern = plan.key_pattern.clone();
         record.load_split.take_if(|_| plan.shards_min.is_some());
         record.shards_min = plan.shards_min.unwrap_or(record.shards_min);
-        implicit::drop_needless(catalog, &mut record);
-        implicit::add_implicit_indexes(catalog, &mut record, IndexState::Building);
+        implicit::drop_needless(&mut record);
+        implicit::add_implicit_indexes(&mut record, IndexState::Building);
         put_collection(batch, &record);
         return Ok(Reply::Done);
     }
@@ -76,10 +76,9 @@ pub(super) fn begin_reshard(
     let mut targets =
         new_shards(catalog, &mut counters, &policy, record.shard_map.epoch.next(), &plan.targets)?;
     unborn::choose_builders(catalog, &record, plan, &mut targets);
-    implicit::drop_needless(catalog, &mut record);
-    let has_buckets = catalog.uses_buckets(&record.options);
-    let stamp =
-        occasion.stamp.filter(|_| plan.options.is_some() && catalog.has(Feature::WholeUndos)).cloned();
+    implicit::drop_needless(&mut record);
+    let has_buckets = record.options.time_series.is_some();
+    let stamp = occasion.stamp.filter(|_| plan.options.is_some()).cloned();
     let successor = (stamp.is_some() && drops::is_worth_keeping(catalog, &record, occasion))
         .then_some(counters.collection);
     counters.collection = successor.map_or(counters.collection, CollectionId::next);
@@ -212,7 +211,7 @@ pub(super) fn step_reshard(
         ReshardStep::Abort { failure } => abort(&mut record, failure),
         ReshardStep::Pause { paused } => pause(&mut record, *paused),
     }
-    implicit::add_implicit_indexes(catalog, &mut record, IndexState::Building);
+    implicit::add_implicit_indexes(&mut record, IndexState::Building);
     forget_retired(&mut record, |placed| nodes::is_on_former_node(catalog, placed));
     keep_converted(catalog, batch, &mut record, time);
     put_collection(batch, &record);
@@ -400,12 +399,7 @@ fn changes_nothing(record: &CollectionRecord, plan: &ReshardPlan) -> bool {
         && plan.options.as_ref().is_none_or(|options| *options == record.options)
 }
 
-fn check_plan(
-    catalog: &Catalog,
-    record: &CollectionRecord,
-    plan: &ReshardPlan,
-    groups: &[ReshardGroup],
-) -> Result<()> {
+fn check_plan(record: &CollectionRecord, plan: &ReshardPlan, groups: &[ReshardGroup]) -> Result<()> {
     let refuse = |message: &str| Err(Error::new(Code::CANNOT_SPLIT, message));
     let shards = &record.shard_map.shards;
     let sources = sources(record, &plan.sources);
@@ -439,8 +433,6 @@ fn check_plan(
             );
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
-        let mut live = record.indexes.iter().filter(|(_, state)| state.is_live());
-        live.try_for_each(|(spec, _)| indexes::check_enforceable(catalog, spec, &plan.shard_key))?;
     }
     Ok(())
 }

@@ -81,7 +81,7 @@ pub(super) fn revisable(catalog: &Catalog, change: &Change) -> Result<Option<Col
     if record.revision.since != change.seen {
         return Err(moved_on("the collection was changed"));
     }
-    catalog.gate().check_collection_options()?;
+
     if record.reshard.is_some() {
         let message = format!("{} is being resharded; change it after that", record.namespace);
         return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));

@@ -15,13 +15,8 @@ use crate::{Catalog, CollectionRecord, IndexState, Reply, SearchIndexRecord};
 /// The most bytes of the search indexes of a collection. Each change of the collection's record replicates them.
 const DEFINITIONS_BYTES_MAX: usize = 512 * 1024;
 
-/// Fails if the cluster cannot store the new ones among these search indexes of a collection. The proposer checks this, because a
-/// leader of an older release would take a text index for a vector index.
-pub fn check_search_indexes(
-    catalog: &Catalog,
-    record: &CollectionRecord,
-    indexes: &[SearchIndexRecord],
-) -> Result<()> {
+/// Fails if the cluster cannot store the new ones among these search indexes of a collection.
+pub fn check_search_indexes(record: &CollectionRecord, indexes: &[SearchIndexRecord]) -> Result<()> {
     let refused = |message: String| Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
     let bytes: usize = indexes.iter().map(|index| document::record::to_vec(index).len()).sum();
     let is_known = |index: &SearchIndexRecord| {
@@ -29,13 +24,6 @@ pub fn check_search_indexes(
     };
     for index in indexes.iter().filter(|index| !is_known(index)) {
         let (name, namespace, is_text) = (&index.name, &record.namespace, !index.kind.is_vector());
-        if is_text || index.definition.contains_key(APPROXIMATE) {
-            catalog.gate().check_search_segments()?;
-        }
-        if index.mapped_vectors().is_some() && !catalog.has(Feature::MappedVectors) {
-            let message = "vectors in mappings need all nodes to run this release: upgrade the others first";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
         if is_text && record.options.time_series.is_some() {
             return refused(format!(
                 "{namespace} is a time series, which cannot have an index of the type \"search\""
@@ -70,15 +58,13 @@ pub(super) fn change_search_indexes(
     if record.search_index_changes != changes_seen {
         return Err(moved_on("the search indexes were changed"));
     }
-    catalog.gate().require(Feature::SearchIndexes, "search indexes")?;
     if indexes.len() > INDEXES_MAX {
         let message = format!("{} has too many search indexes: {}", record.namespace, indexes.len());
         return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
     }
     record.search_indexes = indexes.to_vec();
     record.search_index_changes += 1;
-    implicit::drop_needless(catalog, &mut record);
-    implicit::add_implicit_indexes(catalog, &mut record, IndexState::Building);
+
     put_collection(batch, &record);
     Ok(Reply::Done)
 }
@@ -108,10 +94,6 @@ mod tests {
         catalog
     }
 
-    fn before_segments() -> Catalog {
-        with_collection(Versions::up_to(Feature::SearchSegments.since().previous()))
-    }
-
     fn index(kind: SearchIndexKind, definition: Document) -> SearchIndexRecord {
         SearchIndexRecord { id: definition.to_string(), name: "i".into(), kind, version: 0, definition }
     }
@@ -124,7 +106,7 @@ mod tests {
 
     fn set(catalog: &mut Catalog, index: SearchIndexRecord) -> Result<(), Code> {
         let (record, indexes) = (catalog.active().next().expect("created"), vec![index]);
-        check_search_indexes(catalog, record, &indexes).map_err(|error| error.code)?;
+        check_search_indexes(record, &indexes).map_err(|error| error.code)?;
         let command = Command::ChangeSearchIndexes {
             collection: record.id,
             changes_seen: record.search_index_changes,
@@ -140,17 +122,6 @@ mod tests {
 
     fn approximation() -> Vec<SettingChange> {
         vec![SettingChange::set(APPROXIMATE_VECTOR_SEARCH.name, true).expect("a flag")]
-    }
-
-    #[test]
-    fn an_old_cluster_gets_only_what_its_nodes_read() {
-        let mut catalog = before_segments();
-        for new in [index(Text, doc! { "mappings": {} }), vectors(Some(true)), vectors(Some(false))] {
-            assert_eq!(set(&mut catalog, new), Err(Code::ILLEGAL_OPERATION));
-        }
-        assert!(catalog.gate().check_settings(&approximation()).is_err());
-        let stored = Document::from_reader(&*document::record::to_vec(&vectors(None))).expect("BSON");
-        assert!(stored.keys().eq(["id", "name", "version", "definition"]));
     }
 
     #[test]

@@ -20,15 +20,6 @@ pub(super) fn change_settings(
     batch: &mut KvBatch,
     changes: &[SettingChange],
 ) -> Result<Reply> {
-    catalog.gate().require(Feature::AccessControl, "settings")?;
-    let is_pace = |change: &SettingChange| {
-        [BACKGROUND_MIB_PER_SECOND.name, BACKGROUND_SHARE_PERCENT.name].contains(&change.name.as_str())
-    };
-    if changes.iter().any(is_pace) && !catalog.has(Feature::BackgroundPace) {
-        let message =
-            "nodes of earlier releases would ignore the pace of background work: upgrade all nodes first";
-        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-    }
     let added = changes.iter().filter(|change| catalog.settings().get(&change.name).is_none()).count();
     if added > 0 && catalog.settings().values.len() + added > SETTINGS_MAX {
         let message = format!("the cluster has {SETTINGS_MAX} settings, the maximum: reset some of them");

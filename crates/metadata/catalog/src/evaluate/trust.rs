@@ -12,7 +12,6 @@ use crate::trust::{AUTHORITIES_KEY, AUTHORITIES_MAX, Authorities, invitation_key
 use crate::{AccessChange, InvitationRecord, NodeFacts, NodeRecord, Reply, TrustChange};
 
 pub(super) fn change_trust(catalog: &Catalog, batch: &mut KvBatch, change: &TrustChange) -> Result<Reply> {
-    catalog.gate().require(Feature::AccessControl, "certificates and invitations")?;
     match change {
         TrustChange::AddAuthority { seen, authority } if *seen == catalog.trust.version => {
             let mut authorities = catalog.trust.authorities.clone();
@@ -72,7 +71,6 @@ pub(super) fn change_access(
     seen: u64,
     change: &AccessChange,
 ) -> Result<Reply> {
-    catalog.gate().require(Feature::AccessControl, "users and roles")?;
     if catalog.access.includes(change) {
         return Ok(Reply::Done);
     }

@@ -28,7 +28,7 @@ pub(super) fn choose_builders(
     // Only an owner loop writes the order of a capped collection, and the buckets of a time series.
     let is_plain =
         plan.options.is_none() && record.options.capped.is_none() && record.options.time_series.is_none();
-    if !catalog.has(Feature::IngestedTargets) || !is_plain || plan.is_small {
+    if !is_plain || plan.is_small {
         return;
     }
     let sources = BTreeSet::from_iter(&plan.sources);

@@ -20,7 +20,6 @@ pub(super) fn put_view(
     view: &ViewRecord,
     drops_seen: u64,
 ) -> Result<Reply> {
-    catalog.gate().require(Feature::Views, "views")?;
     match catalog.view(&view.namespace) {
         Some(existing) if **existing == *view => return Ok(Reply::Done),
         Some(existing) if existing.uuid == view.uuid && existing.revision + 1 == view.revision => {}

@@ -15,11 +15,9 @@ use crate::witness::{COPIES, WitnessCounts, WitnessRule, count_move};
 use crate::{Catalog, CollectionRecord, NodeFacts, NodeRecord, ShardPlacement};
 
 /// Fails with `InvalidOptions` (72) unless a node can join in its role. `former` is the member whose place it takes.
-pub(super) fn check_role(catalog: &Catalog, facts: &NodeFacts, former: Option<&NodeRecord>) -> Result<()> {
+pub(super) fn check_role(facts: &NodeFacts, former: Option<&NodeRecord>) -> Result<()> {
     let name = &facts.name;
-    let message = if facts.witness && !catalog.has(Feature::Witnesses) {
-        "a witness can join once all nodes of the cluster are upgraded to this release".to_owned()
-    } else if facts.witness && facts.storage {
+    let message = if facts.witness && facts.storage {
         format!("{name} cannot be only a witness and also store documents")
     } else if former.is_some_and(|former| former.facts.witness != facts.witness) {
         let (was, option) = if facts.witness { ("no", "without") } else { ("a", "with") };

@@ -24,7 +24,7 @@ pub struct BalancerSettings {
     pub moves_per_node_max: u32,
     /// Time without an answer after which a node's replicas are rebuilt on other nodes, in seconds.
     pub node_dead_after_s: u32,
-    /// Whether PSDB chooses placement keys. A cluster that is founded with cluster version 18 or a later one begins with it.
+    /// Whether PSDB chooses placement keys. A new cluster begins with it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub automatic_keys: bool,
 }
@@ -55,14 +55,6 @@ impl BalancerSettings {
 
     /// So many shards are enough for that in a larger cluster. Otherwise new nodes would make large collections split and copy all their data.
     const SPREAD_SHARDS: usize = 32;
-
-    /// Those of a cluster that is founded with this version.
-    pub fn first(version: ClusterVersion) -> BalancerSettings {
-        BalancerSettings {
-            automatic_keys: version.has(Feature::PlacementKeys),
-            ..BalancerSettings::default()
-        }
-    }
 
     /// The size above which a shard is split, if its collection has this many shards for this many nodes with data. Every read
     /// without the shard key asks all shards, so by default a collection gets no more of them than the cluster can use.

@@ -74,7 +74,6 @@ pub struct TargetBuilder {
     entries: AllEntries,
     count: Count,
     sorter: PairSort,
-    version: ClusterVersion,
 }
 
 impl TargetBuilder {
@@ -84,7 +83,6 @@ impl TargetBuilder {
         source_key: &ShardKey,
         sources: &[HashRange],
         space: SortSpace,
-        version: ClusterVersion,
     ) -> TargetBuilder {
         let input =
             |&hashes: &HashRange| Input { hashes, reached: Reached::default(), waiting: VecDeque::new() };
@@ -98,7 +96,6 @@ impl TargetBuilder {
                 move || space.spill.map_or_else(|| Ok(file_in_memory()), SpillArea::create),
             ),
             state: Some(state),
-            version,
         }
     }
 
@@ -198,14 +195,11 @@ impl TargetBuilder {
         state.adopt_sort_keys();
         for (index, marks) in Arc::make_mut(&mut state.indexes).iter_mut().zip(&self.entries.indexes) {
             index.has_cut_keys = marks.has_cut_keys;
-            index.begin_marks(self.version);
+            index.begin_marks();
             // The arrays are sorted, as the components must be.
             for &(field, component) in &marks.arrays {
                 index.multikey[usize::from(field)].push(component);
             }
-        }
-        if !self.version.has(Feature::ChosenBounds) {
-            state.forget_array_marks();
         }
         state
     }

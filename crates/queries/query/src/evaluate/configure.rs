@@ -37,7 +37,7 @@ pub(super) fn change(
         && state.index(spec.id).is_none()
         && let Some(index) = new.index_mut(spec.id)
     {
-        index.begin_marks(cx.cluster_version);
+        index.begin_marks();
     }
     if let ConfigChange::MarkReady(index) = change {
         remove_checkpoint(reader, *index, &mut batch)?;
@@ -157,7 +157,6 @@ pub(super) fn backfill(
         // `prepareUnique` only refuses new duplicates.
         unique: index.spec.options.unique.then_some(derived.new_keys),
         locks: derived.locks,
-        version: Some(cx.cluster_version),
     };
     let mut scratch = Scratch::new(reader, true);
     match split(fill_all(&maintainer, &mut scratch, index, document_keys))? {
@@ -219,33 +218,23 @@ pub(super) fn purge(
             return Ok(Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message)));
         }
     }
-    let (mut batch, done) = delete_range(cx, reader, encoding::index_range(index), limit)?;
+    let mut batch = delete_range(reader, encoding::index_range(index))?;
     remove_checkpoint(reader, index, &mut batch)?;
     if state.layout != Layout::Documents {
         batch.delete_range(source_index::range(index));
     }
     let mut new = state.clone();
-    if done {
-        Arc::make_mut(&mut new.indexes).retain(|kept| kept.spec.id != index);
-    }
-    Ok(with_state(state, new, batch, ShardReply::Purged { done }))
+    Arc::make_mut(&mut new.indexes).retain(|kept| kept.spec.id != index);
+    Ok(with_state(state, new, batch, ShardReply::Purged { done: true }))
 }
 
-/// The batch that deletes a range, and whether it deletes all of it. While the cluster has older programs, it has at most `limit` keys.
-pub(super) fn delete_range(
-    cx: &WriteContext,
-    reader: &dyn Reader,
-    range: KeyRange,
-    limit: usize,
-) -> Result<(KvBatch, bool), Fault> {
-    if !cx.cluster_version.has(Feature::RangeDeletes) {
-        return super::legacy::delete_keys(reader, range, limit);
-    }
+/// The batch that deletes a range.
+pub(super) fn delete_range(reader: &dyn Reader, range: KeyRange) -> Result<KvBatch, Fault> {
     let mut batch = KvBatch::default();
     if reader.scan(range.clone(), Direction::Forward).next().transpose()?.is_some() {
         batch.delete_range(range);
     }
-    Ok((batch, true))
+    Ok(batch)
 }
 
 /// An evaluation that changes the state, if `new` differs from `old`.

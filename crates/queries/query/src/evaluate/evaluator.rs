@@ -225,7 +225,7 @@ impl Evaluator {
                     ShardCommand::Configure(ConfigChange::AddIndex(_) | ConfigChange::BeginIndex(_))
                 )
         };
-        if cx.allows_rich_entries && !self.state.has_rich_entries && has_indexes() {
+        if !self.state.has_rich_entries && has_indexes() {
             (self.state.has_rich_entries, self.state_changed) = (true, true);
         }
         let new_keys = NewKeys::new(reserved);
@@ -261,9 +261,6 @@ impl Evaluator {
             self.log(reader)?.add(cx, events, &mut batch);
         }
         if let Some(mut state) = new_state {
-            if !cx.cluster_version.has(base::versions::Feature::ChosenBounds) {
-                state.forget_array_marks();
-            }
             // The steps of an entry share one record, which lists all open transactions.
             let is_shared = matches!(command, ShardCommand::Transaction(_))
                 && !batch.is_empty()

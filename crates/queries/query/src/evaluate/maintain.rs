@@ -39,8 +39,6 @@ pub(super) struct Maintainer<'a> {
     pub(super) unique: Option<&'a NewKeys<'a>>,
     /// What prepared transactions keep others from writing.
     pub(super) locks: &'a Locks,
-    /// That of the cluster, whose nodes must all be able to index the documents. `None` if an index has accepted them before.
-    pub(super) version: Option<ClusterVersion>,
 }
 
 impl Maintainer<'_> {
@@ -165,19 +163,6 @@ impl Maintainer<'_> {
             true => index::keys(&index.spec, document.as_doc()),
             false => self.checked_keys(allowance, index, document),
         }
-    }
-
-    fn checked_keys(
-        &self,
-        allowance: &mut Allowance,
-        index: &ShardIndex,
-        document: &DocBuf,
-    ) -> base::Result<IndexKeys> {
-        let keys = allowance.keys(&index.spec, document)?;
-        if self.version.is_some_and(|version| !version.has(Feature::OddLocations)) {
-            index.spec.refuse_odd_locations(document.as_doc())?;
-        }
-        Ok(keys)
     }
 
     /// Removes a document.

@@ -48,26 +48,11 @@ impl Maintainer<'_> {
         suffixes: &Suffixes,
     ) -> storage::Result<Vec<u8>> {
         let mut key = encoding::document_key(id);
-        if self.state.options.time_series.is_some() && self.needs_suffix(scratch, &key, cx.cluster_version)? {
+        // Measurements may have equal `_id`s.
+        if self.state.options.time_series.is_some() {
             key.extend_from_slice(suffixes.next(self.state, cx).as_flattened());
         }
         Ok(key)
-    }
-
-    fn needs_suffix(
-        &self,
-        scratch: &Scratch<'_>,
-        key: &[u8],
-        version: ClusterVersion,
-    ) -> storage::Result<bool> {
-        let state = self.state;
-        // Buckets cannot tell quickly whether they have an `_id`.
-        if state.has_buckets() || version.has(Feature::SeriesBuckets) {
-            return Ok(true);
-        }
-        // Otherwise an equal `_id` may be in another shard, or have other bytes.
-        let has_all_equals = state.shard_key.is_id() && state.options.collation.is_simple();
-        Ok(version.has(Feature::EqualIds) && (!has_all_equals || scratch.get(key)?.is_some()))
     }
 
     /// Inserts, replaces or removes a measurement in a shard with buckets.

@@ -13,7 +13,7 @@ mod capped;
 mod configure;
 mod evaluator;
 mod events;
-mod legacy;
+
 mod locks;
 mod log_writer;
 mod maintain;

@@ -55,6 +55,6 @@ pub(super) fn purge(
         let message = "The change notes of the shard are in use and cannot be purged";
         return Ok(Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message)));
     }
-    let (batch, done) = delete_range(cx, reader, encoding::notes_after(Timestamp::default()), limit)?;
-    Ok(Evaluation::new(batch, Ok(ShardReply::NotesPurged { done })))
+    let batch = delete_range(reader, encoding::notes_after(Timestamp::default()))?;
+    Ok(Evaluation::new(batch, Ok(ShardReply::NotesPurged { done: true })))
 }

@@ -18,7 +18,7 @@ const REPEATED: [Code; 5] = [
 ];
 
 pub(super) fn are_recorded(cx: &WriteContext) -> bool {
-    cx.cluster_version.has(Feature::FinalRefusals) && cx.bug != Some(EvaluationBug::RefusalNotRecorded)
+    cx.bug != Some(EvaluationBug::RefusalNotRecorded)
 }
 
 /// What the retry record keeps of a statement for one document. `None` if the result is not its last one.

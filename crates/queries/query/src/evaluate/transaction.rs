@@ -48,8 +48,6 @@ const ABORTED: Outcome = Outcome::Deleted { deleted: 0, document: None };
 /// Age of a snapshot from which on nothing is committed, in milliseconds. Outcomes are remembered for longer, so a delayed
 /// commit cannot contradict one.
 const SNAPSHOT_AGE_MS_MAX: i64 = 15 * 60 * 1000;
-/// The same before cluster version 9, whose programs remember less.
-const FORMER_SNAPSHOT_AGE_MS_MAX: i64 = 5 * 60 * 1000;
 
 /// Most bytes that a commit changes. A prepared transaction cannot be refused later, so its entry must be sure to fit.
 const CHANGES_BYTES_MAX: usize = 6 * base::limits::ENTRY_BYTES_MAX;
@@ -165,12 +163,7 @@ pub(super) fn check_committable(
 }
 
 fn check_age(cx: &WriteContext, since: Timestamp) -> Checked<()> {
-    let age_ms_max = if cx.cluster_version.has(Feature::LargeTransactions) {
-        SNAPSHOT_AGE_MS_MAX
-    } else {
-        FORMER_SNAPSHOT_AGE_MS_MAX
-    };
-    if cx.commit_timestamp.millis() - since.millis() > age_ms_max {
+    if cx.commit_timestamp.millis() - since.millis() > SNAPSHOT_AGE_MS_MAX {
         return Err(Error::new(
             Code::NO_SUCH_TRANSACTION,
             "The transaction has taken too long and was aborted",
@@ -341,7 +334,6 @@ impl Shard<'_> {
             commit: self.cx.commit_timestamp,
             unique: Some(self.new_keys),
             locks: self.locks,
-            version: Some(self.cx.cluster_version),
         };
         if self.was_executed(command)? {
             // The coordinator then sends the statements without a transaction, and gets their recorded outcomes.

@@ -7,7 +7,8 @@
 use std::cell::RefCell;
 
 use base::limits::DOCUMENT_BYTES_MAX;
-use base::versions::{ClusterVersion, Feature, Nesting};
+use base::limits::NESTING_MAX;
+use base::versions::Feature;
 use base::{Code, Epoch, Error, Namespace, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
@@ -81,7 +82,6 @@ pub(super) fn evaluate(
             commit: cx.commit_timestamp,
             unique: Some(derived.new_keys),
             locks: derived.locks,
-            version: Some(cx.cluster_version),
         },
         eval,
         prepared: request.prepared.as_ref(),
@@ -200,8 +200,7 @@ fn names_documents(filter: &Filter, state: &ShardState) -> bool {
 fn is_allowed(records: &Records, cx: &WriteContext, request: &WriteRequest) -> bool {
     let (Some(fence), Some(session)) = (&request.fence, request.session) else { return true };
     // After a tentative miss, the router sends the statement again to have the miss recorded.
-    let is_final =
-        cx.cluster_version.has(Feature::FinalRefusals) && request.tentative != Some(Tentative::Miss);
+    let is_final = request.tentative != Some(Tentative::Miss);
     records.fences.allows(session, request.statements.iter().map(|statement| statement.stmt_id), fence)
         && (is_final || !records.fences.has_missed(request))
 }
@@ -523,7 +522,7 @@ impl Writer<'_> {
             matched += 1;
             let mut is_here = true;
             if let Some(new) = &new {
-                check_updated(key, new, self.cx.cluster_version)?;
+                check_updated(key, new)?;
                 if may_change_owner && self.leaves(new, walk.is_some())? {
                     self.maintainer.remove(scratch, key, &old)?;
                     scratch.events.delete(self.maintainer.state, &old);
@@ -654,7 +653,7 @@ impl Writer<'_> {
                 document
             }
         };
-        check_size_for_update(&document, self.cx.cluster_version)?;
+        check_size_for_update(&document)?;
         let leaves = !self.maintainer.state.owns_everything() && self.leaves(&document, is_multi)?;
         match self.insert(scratch, &document, leaves) {
             Ok(()) => {}
@@ -743,8 +742,8 @@ fn check_size_for_insert(document: &DocBuf) -> base::Result<()> {
 }
 
 /// Checks an updated document: its size and depth, and that its `_id` has not changed.
-fn check_updated(document_key: &Bytes, new: &DocBuf, cluster_version: ClusterVersion) -> base::Result<()> {
-    check_size_for_update(new, cluster_version)?;
+fn check_updated(document_key: &Bytes, new: &DocBuf) -> base::Result<()> {
+    check_size_for_update(new)?;
     let id = new.as_doc().get("_id").unwrap_or(Value::Undefined);
     if document_key.starts_with(&encoding::document_key(&id)) {
         return Ok(());
@@ -756,14 +755,14 @@ fn check_updated(document_key: &Bytes, new: &DocBuf, cluster_version: ClusterVer
     Err(Error::new(Code::IMMUTABLE_FIELD, message))
 }
 
-fn check_size_for_update(document: &DocBuf, cluster_version: ClusterVersion) -> base::Result<()> {
+fn check_size_for_update(document: &DocBuf) -> base::Result<()> {
     if document.bytes().len() > DOCUMENT_BYTES_MAX {
         let message = format!("Resulting document after update is larger than {DOCUMENT_BYTES_MAX}");
         return Err(Error::new(Code::UPDATED_TOO_LARGE, message));
     }
-    let levels = Nesting::of_version(cluster_version).stored;
-    if is_deeper_than(document.as_raw(), levels) {
-        let message = format!("The resulting document exceeds {levels} levels of nesting");
+
+    if is_deeper_than(document.as_raw(), NESTING_MAX) {
+        let message = format!("The resulting document exceeds {NESTING_MAX} levels of nesting");
         return Err(Error::new(Code::OVERFLOW, message));
     }
     Ok(())

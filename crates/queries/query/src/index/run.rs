@@ -299,8 +299,8 @@ impl IndexRun {
             bytes += fields.len() + source.key.len();
             (bytes <= DOCUMENT_KEYS_BYTES_MAX).then_some(()).ok_or_else(too_large)
         });
-        // The backfill of single documents knows whether the cluster accepts them.
-        let Ok(keys) = spec.refuse_odd_locations(document).and(keys) else {
+
+        let Ok(keys) = keys else {
             self.left_out_bytes += size_of::<Bytes>() + source.key.len();
             return self.left_out.push(Bytes::copy_from_slice(source.key));
         };

@@ -199,23 +199,16 @@ impl Access {
 
 /// Chooses a plan. Fails with `BadValue` if the hint names no index or the position does not belong to this read, and
 /// with `QueryPlanKilled` (175) if the index of the position cannot be read here.
-pub fn plan(
-    state: &ShardState,
-    view: &Arc<dyn View>,
-    request: &ReadRequest,
-    version: ClusterVersion,
-) -> Result<Plan, Failure> {
+pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> Result<Plan, Failure> {
     if request.filter.collation() != request.collation() {
         // The filter that matches everything has no collation of its own.
         let filter = Filter::clone(&request.filter).with_collation(request.collation().clone());
-        return plan(state, view, &ReadRequest { filter: filter.into(), ..request.clone() }, version);
+        return plan(state, view, &ReadRequest { filter: filter.into(), ..request.clone() });
     }
     let sort = request.sort.as_deref().filter(|sort| !sort.is_empty());
     let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
     // A search and the buckets of a time series have plans of their own, which read the filter as it is.
-    let chooses = version.has(Feature::ChosenBounds)
-        && state.options.time_series.is_none()
-        && !request.filter.is_search();
+    let chooses = state.options.time_series.is_none() && !request.filter.is_search();
     let root = chooses.then(|| normalized(request.filter.root(), request.collation()));
     let goal = Goal { state, view, request, sort, limit, normalized: root.as_deref() };
     if let Some(fields) = state.options.time_series.as_ref().filter(|_| state.has_buckets()) {

@@ -23,8 +23,6 @@ pub struct LogicalPlan<'t> {
     pub(super) nodes: Vec<Node<'t>>,
     /// What the router makes of all rows. `None` if it returns them.
     pub summary: Option<Summary>,
-    /// Whether all nodes have [`Feature::PackedGroups`].
-    pub(super) packs_groups: bool,
 }
 
 /// What each shard does for a command, from the leaf to the root, and how its rows reach the router.
@@ -107,18 +105,7 @@ impl<'t> LogicalPlan<'t> {
         parsed: Pipeline,
         summary: Option<Summary>,
     ) -> LogicalPlan<'t> {
-        LogicalPlan {
-            exchange: read.map(Exchange::new),
-            nodes: node::of_pipeline(given, parsed),
-            summary,
-            packs_groups: false,
-        }
-    }
-
-    /// Lets the rules use what the nodes of a cluster with this version can do.
-    #[must_use]
-    pub fn for_version(self, version: ClusterVersion) -> Self {
-        LogicalPlan { packs_groups: version.has(Feature::PackedGroups), ..self }
+        LogicalPlan { exchange: read.map(Exchange::new), nodes: node::of_pipeline(given, parsed), summary }
     }
 
     /// The stages of the router.

@@ -15,7 +15,6 @@ mod reorder;
 mod translate;
 mod filters;
 mod pushdown;
-pub mod legacy;
 
 use base::Result;
 use document::Variables;

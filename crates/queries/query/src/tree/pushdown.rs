@@ -91,7 +91,7 @@ pub(super) fn declare_demand(plan: &mut LogicalPlan<'_>, variables: &Variables) 
 /// Partial aggregation: after an unordered read, the shards run everything up to a stage whose work can be shared, and their share of it.
 /// That is a group, a sample, a search for vectors, a sort with a small limit, or a `$facet` of such stages.
 pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Variables) -> Result<()> {
-    let LogicalPlan { exchange: Some(exchange), nodes, packs_groups, .. } = plan else { return Ok(()) };
+    let LogicalPlan { exchange: Some(exchange), nodes, .. } = plan else { return Ok(()) };
     let local = nodes.iter().take_while(|node| is_local(node)).count();
     let Some(shared) = nodes.get(local).filter(|_| !exchange.is_cut() && exchange.read.sort.is_none()) else {
         return Ok(());
@@ -102,12 +102,12 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
     let origin = shared.origin;
     let in_role = |role| shared.spec(role).map(|spec| spec.map(|spec| vec![spec]));
     let (shared, merging) = match (&shared.stage, shared.stage.halves()) {
-        (Stage::Group(_), Some((_, merging))) if *packs_groups => (in_role(Role::Packed)?, merging),
+        (Stage::Group(_), Some((_, merging))) => (in_role(Role::Packed)?, merging),
         (_, Some((_, merging))) => (in_role(Role::Partial)?, merging),
         (sort @ Stage::Sort { limit: Some(limit @ ..=TOP_ROWS_MAX), .. }, _) => {
             (in_role(Role::Top(*limit))?, vec![sort.clone()])
         }
-        (Stage::Router(RouterStage::Facet(facet)), _) if *packs_groups && !exchange.is_search() => (
+        (Stage::Router(RouterStage::Facet(facet)), _) if !exchange.is_search() => (
             split_facets(facet, variables)?,
             vec![Stage::Router(RouterStage::Facet(Facet { is_merging: true, ..facet.clone() }))],
         ),
@@ -170,11 +170,7 @@ impl<'t> LogicalPlan<'t> {
     ) -> Result<(Vec<StageSpec>, LogicalPlan<'t>)> {
         let plan = LogicalPlan::new(None, given, Pipeline::parse_continuation(given, variables)?, None)
             .optimized(variables)?;
-        let mut plan = LogicalPlan {
-            exchange: is_shared.then(|| Exchange::new(Box::default())),
-            packs_groups: true,
-            ..plan
-        };
+        let mut plan = LogicalPlan { exchange: is_shared.then(|| Exchange::new(Box::default())), ..plan };
         split_blocking_stage(&mut plan, variables)?;
         Ok((plan.exchange.take().map(|exchange| exchange.stages).unwrap_or_default(), plan))
     }

@@ -119,8 +119,8 @@ pub trait IndexKind: Sync {
     /// Adds the options of this kind to a definition, as `listIndexes` shows them.
     fn describe(&self, _options: &IndexOptions, _definition: &mut Document) {}
 
-    /// Sets the options of a new index that depend on what the cluster can do.
-    fn complete(&self, _options: &mut IndexOptions, _version: ClusterVersion) {}
+    /// Sets the options of a new index that stored indexes may lack.
+    fn complete(&self, _options: &mut IndexOptions) {}
 
     /// Fails if a time series cannot have such a field on its measurements.
     fn check_measured(&self, _field: &KeyField) -> Result<()> {

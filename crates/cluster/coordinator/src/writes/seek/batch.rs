@@ -115,13 +115,6 @@ impl Seeker {
         let target = statement.target().filter(|target| target.sort.is_none())?;
         let variables = self.cluster.contexts.for_parse(cx, target.parse_variables());
         let update = match statement {
-            // A shard of an earlier release finds no key in a pipeline, and so would not check that key for arrays.
-            WriteStatement::Update(statement)
-                if matches!(statement.update, UpdateSpec::Pipeline(_))
-                    && !self.cluster.catalog.has(Feature::BatchedPipelines) =>
-            {
-                return None;
-            }
             WriteStatement::Update(statement) => Some(statement.parse_update(&variables).ok()?),
             _ => None,
         };

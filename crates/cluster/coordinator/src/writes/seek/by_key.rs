@@ -128,7 +128,7 @@ impl Seeker {
             return self.upsert_first(cx, claim, wanted).await;
         }
         // A shard records the miss, and reports it if the statement is invalid.
-        let is_recorded = cx.at.writes().is_none() && self.cluster.catalog.has(Feature::FinalRefusals);
+        let is_recorded = cx.at.writes().is_none();
         let shard = match missed {
             Some((_, reply)) if !is_recorded => return Ok(Some(reply)),
             Some((location, _)) => location.clone(),

@@ -317,7 +317,7 @@ impl Seeker {
     ) -> Result<bool> {
         let may_move = route.record.moves_documents()
             || route.is_by_unique_key() && !self.cluster.host.has_bug(Bug::MovingKeyNotRepeated);
-        if !may_move || cx.at.writes().is_some() || !self.cluster.catalog.has(Feature::SnapshotReads) {
+        if !may_move || cx.at.writes().is_some() {
             return Ok(true);
         }
         if let Some(snapshot) = self.transactions.begin_internal(cx, &route.record).await? {

@@ -6,7 +6,7 @@ use base::{
     StatementId, Term, Timestamp,
 };
 use bson::doc;
-use catalog::{Command, LogSwitch, Restore};
+use catalog::{Command, LogSwitch};
 use document::{DocBuf, diff};
 use query::change_log::{
     ArchiveBatch, ArchivedRecord, Change, Event, HistoryRead, LogId, LogPage, LogRead, LoggedEvent, Past,
@@ -91,8 +91,7 @@ pub(super) fn operations() -> [Operation; 4] {
 pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
     let (collection, shard) = (CollectionId(3), ShardId(2));
     let name = |collection| Namespace::new("shop", collection).expect("a valid name");
-    let restore =
-        Restore { collection, to: name("a"), holder: Some(CollectionId(4)), holder_to: Some(name("b")) };
+
     let collections = vec![(collection, Some(name("a"))), (CollectionId(4), None)];
     let wanted = catalog::Rearrangement { collections, ..Default::default() };
     let commands = [
@@ -102,12 +101,9 @@ pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
         Command::ShardClosed { shard },
         Command::OpenArchive { database: "shop".to_owned() },
         Command::LogMoved { collection, shard, newest: TIME, archive: "#4".to_owned() },
-        Command::CreateArchive,
         Command::LogArchived { shard, newest: Some(TIME), area: Some("eu".to_owned()) },
-        Command::CreateArchiveIn { area: "eu".to_owned() },
         Command::TrimLog { until: TIME },
         Command::DropDatabase { database: "shop".to_owned(), drops_seen: 7 }.stamped(Some(&stamp())),
-        Command::RestoreCollections { restores: vec![restore], drops_seen: 7, token: 8 },
         Command::ReleaseCollection { collection, dropped: TIME },
         Command::FenceCollections { collections: vec![(collection, base::Epoch(2))], token: 8 },
         Command::LiftFence { token: 8 },

@@ -162,7 +162,7 @@ pub(super) fn prepare_document(call: &Call<'_>, document: DocBuf) -> Result<(Doc
     if bytes_len > DOCUMENT_BYTES_MAX {
         return Err(too_large(bytes_len));
     }
-    call.check_stored_nesting(&document)?;
+    document::validate::check_inserted_nesting(document.as_raw())?;
     let summary = FieldSummary::of(&document)?;
     let id = document.as_raw().get("_id");
     let id_document = match id {

@@ -101,7 +101,7 @@ fn describe(change: DefinitionChange) -> String {
 
 #[test]
 fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived() {
-    let mut logged = Logged::founded(Feature::ChangeLog.since());
+    let mut logged = Logged::founded(LAST_RELEASE);
     assert_eq!(logged.create("shop", "a"), ["none to shop.a"]);
     logged.create("shop", "b");
     logged.create("other", "a");
@@ -140,7 +140,7 @@ fn history_begins_when_the_last_collection_of_an_upgraded_cluster_has_its_log() 
 
 #[test]
 fn only_the_switch_of_the_cluster_ends_the_history_of_other_collections() {
-    let mut logged = Logged::founded(Feature::ChangeLog.since());
+    let mut logged = Logged::founded(LAST_RELEASE);
     logged.create("shop", "a");
     for (token, skips_change_log) in [(1, true), (2, false)] {
         let options = CollectionOptions { skips_change_log, ..CollectionOptions::default() };
@@ -164,7 +164,7 @@ fn only_the_switch_of_the_cluster_ends_the_history_of_other_collections() {
 
 #[test]
 fn a_late_report_does_not_complete_a_log_that_was_switched_again() {
-    let mut logged = Logged::founded(Feature::ChangeLog.since());
+    let mut logged = Logged::founded(LAST_RELEASE);
     logged.create("shop", "a");
     let late = Command::LogStarted { collection: FIRST, switch: logged.first().log.switch };
     for is_enabled in [false, true] {
@@ -178,7 +178,7 @@ fn a_late_report_does_not_complete_a_log_that_was_switched_again() {
 
 #[test]
 fn old_records_are_trimmed() {
-    let mut logged = Logged::founded(Feature::ChangeLog.since());
+    let mut logged = Logged::founded(LAST_RELEASE);
     logged.create("shop", "a");
     let until = logged.now;
     logged.create("shop", "b");

@@ -3,7 +3,6 @@
 //! A condition on locations is covered with cells, whose ids are its bounds. `$near` requires such an index, and a read of the nearest
 //! documents scans it in `rings`. Always holds: the bounds contain a cell of each matching location.
 
-mod legacy;
 mod rings;
 
 use std::collections::BTreeSet;

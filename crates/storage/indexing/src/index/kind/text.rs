@@ -99,10 +99,9 @@ impl IndexKind for Text {
         }
     }
 
-    fn complete(&self, options: &mut IndexOptions, version: ClusterVersion) {
+    fn complete(&self, options: &mut IndexOptions) {
         if let Some(text) = &mut options.text {
-            let is_known = version.has(Feature::MongodbStopWords);
-            Arc::make_mut(text).stop_list = if is_known { StopList::MongoDb } else { StopList::Nltk };
+            Arc::make_mut(text).stop_list = StopList::MongoDb;
         }
     }
 

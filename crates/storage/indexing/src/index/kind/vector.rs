@@ -1,7 +1,7 @@
 //! Vector indexes: an entry has the number of elements of a vector, and the quantized vector as its payload.
 //!
-//! Only the catalog creates them, as implicit indexes for the fields of search indexes, and only in a cluster without
-//! `Feature::SearchSegments`. Always holds: a payload gives an upper bound of the similarity, so the search is exact.
+//! Only releases without segments have created them, as implicit indexes for the fields of search indexes. The upgrade drops them.
+//! Always holds: a payload gives an upper bound of the similarity, so the search is exact.
 
 use std::sync::Arc;
 
@@ -17,11 +17,6 @@ use crate::search::{ScoreBounds, Search, TopK};
 
 pub(super) const PROPERTIES: Properties =
     Properties { kind: &Vector, name: "vector", can_collate: false, ..parts::PROPERTIES };
-
-/// The keys of the indexes that serve a search index.
-pub fn vector_keys(search: &VectorIndex) -> Vec<Vec<KeyField>> {
-    search.paths().map(|path| vec![(path, KeyKind::Vector)]).collect()
-}
 
 pub(super) struct Vector;
 

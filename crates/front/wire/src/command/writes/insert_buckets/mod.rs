@@ -58,7 +58,9 @@ async fn run(call: &Call<'_>, namespace: Namespace) -> Result<Reply> {
         call.context.check(call.state.clock.monotonic())?;
         let mut budget = Budget::new(call.reservation());
         let checked = unpack::unpack(bucket.as_raw(), &series, &mut budget).and_then(|measurements| {
-            measurements.iter().try_for_each(|measurement| call.check_stored_nesting(measurement))?;
+            measurements.iter().try_for_each(|measurement| {
+                document::validate::check_inserted_nesting(measurement.as_raw())
+            })?;
             Ok(measurements)
         });
         match checked {
