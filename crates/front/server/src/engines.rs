@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use base::versions::Feature;
 use storage::{
-    DataDirectory, DiskBudget, DiskStore, EngineRaftLog, Format, GroupCommitOptions, GroupCommitWriter,
-    LogOptions, Progress, Store, StoreOptions,
+    DataDirectory, DiskBudget, DiskStore, EngineRaftLog, GroupCommitOptions, GroupCommitWriter, LogOptions,
+    Progress, Store, StoreOptions,
 };
 
 use crate::files::FileLimits;
@@ -26,6 +26,7 @@ pub(crate) struct Engines {
 }
 
 impl Engines {
+    /// First converts a directory of an earlier format.
     pub(crate) fn open(
         directory: &DataDirectory,
         settings: &Settings,
@@ -46,6 +47,7 @@ impl Engines {
             keyring: directory.keyring(),
             ..StoreOptions::default()
         };
+        conversion::convert(directory, &store_options)?;
         let folder = storage::derived::DerivedFolder {
             system: store_options.file_system.clone(),
             path: directory.derived_path(),
@@ -57,11 +59,9 @@ impl Engines {
             LogOptions { progress, budget, keyring: directory.keyring(), ..LogOptions::default() };
         log_options.purge_threshold_bytes *= memory::flush_factor(machine_bytes);
         let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &log_options)?);
+        raft_log.begin_recording()?;
+        store_options.progress.begin("opening the store", 1);
         let store = Arc::new(DiskStore::open(&directory.store_path(), store_options)?);
-        if !store.needs_migration() {
-            directory.raise_format(Format::LSM)?;
-            raft_log.begin_recording()?;
-        }
         let commit_options =
             GroupCommitOptions { fsync_delay_us: settings.fsync_delay_us, ..GroupCommitOptions::default() };
         let writer = Arc::new(GroupCommitWriter::start(raft_log.clone(), commit_options)?);
@@ -75,15 +75,11 @@ impl Engines {
     }
 
     /// Gives the store its compressors before the background tasks do, because a node that starts has much to catch up on.
-    pub(crate) fn begin_compressing(&self, directory: &DataDirectory, host: &router::Host) {
+    pub(crate) fn begin_compressing(&self, host: &router::Host) {
         let Some(catalog) = host.catalog_state().filter(|catalog| catalog.has(Feature::Compressors)) else {
             return;
         };
         self.store.set_compressors(Box::new(move |shard| catalog.compressor(shard)));
-        // The migration of the directory tries again, and reports a failure.
-        if !self.store.needs_migration() && directory.raise_format(Format::PREFIXES).is_ok() {
-            self.store.allow_prefixes();
-        }
     }
 }
 

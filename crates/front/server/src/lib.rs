@@ -41,7 +41,6 @@ mod scripts;
 mod files;
 mod disk;
 mod engines;
-mod legacy;
 mod encryption;
 mod erasure;
 mod stopped;

@@ -36,10 +36,9 @@ const PROTECTED_WARNINGS: usize = 500;
 /// Longest message and longest fields of a kept entry, in bytes; longer ones are truncated.
 const TEXT_BYTES_MAX: usize = 1024;
 const LEVELS_VARIABLE: &str = "PSDB_LOG";
-/// After a kill, the Raft log truncates its unused end at every start and logs a warning, which is omitted. So are those
-/// about files that the store has removed before the library did.
-const LEVELS_DEFAULT: &str = "info,raft=warn,raft_engine=warn,raft_engine::file_pipe_log::pipe_builder=error,\
-                              fjall=warn,lsm_tree=warn,lsm_tree::table::inner=error";
+/// After a kill, the Raft log truncates its unused end at every start and logs a warning, which is omitted.
+const LEVELS_DEFAULT: &str =
+    "info,raft=warn,raft_engine=warn,raft_engine::file_pipe_log::pipe_builder=error,lsm_tree=warn";
 
 /// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]

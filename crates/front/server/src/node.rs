@@ -130,7 +130,7 @@ impl Server {
         described.get_or_init(|| Arc::downgrade(&router));
         ground.check_belonging(&router, &place)?;
         ground.check_role(&host, &place)?;
-        engines.begin_compressing(&ground.directory, &host);
+        engines.begin_compressing(&host);
         let founding = tokio::select! {
             founding = ground.complete_founding(&router, &host, &certificates, &place) => founding?,
             () = &mut locating => unreachable!("the locator runs for as long as the node"),

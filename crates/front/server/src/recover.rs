@@ -126,8 +126,8 @@ impl Recovery {
                 free >> 20
             )));
         }
-        let (store, log) = (stopped::open_store(&replacement, None)?, stopped::open_log(&replacement)?);
-        self.plan.write(&node.survivor, store.as_ref(), &log)?;
+        let (store, log) = (stopped::open_store(&replacement)?, stopped::open_log(&replacement)?);
+        self.plan.write(&node.survivor, &store, &log)?;
         log.begin_recording()?;
         Ok(replacement)
     }

@@ -1,11 +1,13 @@
 //! Opens the data directory of a node that does not run, for `psdb recover` and for reading a copy.
 //!
-//! Invariant: it creates no directory, and starts no replica, so the node looks no newer afterwards than it was.
+//! Invariant: it creates no directory, and starts no replica, so the node looks no newer afterwards than it was. A directory of an
+//! earlier format is read as it is, and not converted.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use conversion::FjallStore;
 use recovery::{Findings, SpareCatalog, Survivor};
 use storage::{
     DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogOptions, MasterKey, RaftLog,
@@ -46,14 +48,15 @@ impl StoppedNode {
         };
         let Identity { cluster_id, node_id: node } = directory.identity().cloned().ok_or_else(unknown)?;
         let mut findings = Findings { spare: spare_catalog(&directory), ..Findings::default() };
-        let store: Arc<dyn Store> =
-            match DiskStore::salvage(&directory.store_path(), &store_options(&directory, cache_bytes)?)? {
-                Some(store) => {
-                    (findings.lost_ranges, findings.notes) = (store.lost_ranges.clone(), store.notes.clone());
-                    Arc::new(store)
-                }
-                None => open_store(&directory, cache_bytes)?,
-            };
+        let (folder, options) = (directory.store_path(), store_options(&directory, cache_bytes)?);
+        let store: Arc<dyn Store> = match FjallStore::open(&folder, &options)? {
+            Some(store) => Arc::new(store),
+            None => {
+                let store = DiskStore::salvage(&folder, &options)?;
+                (findings.lost_ranges, findings.notes) = (store.lost_ranges.clone(), store.notes.clone());
+                Arc::new(store)
+            }
+        };
         let log = Arc::new(SalvagedLog::open(&directory.raft_path(), &log_options(&directory))?);
         if let Some(fault) = log.damage() {
             findings.notes.push(format!(
@@ -105,11 +108,8 @@ fn no_node(path: &Path) -> Failure {
     Failure::Start(format!("{} is not the data directory of a node", path.display()))
 }
 
-pub(crate) fn open_store(
-    directory: &DataDirectory,
-    cache_bytes: Option<u64>,
-) -> Result<Arc<dyn Store>, Failure> {
-    Ok(Arc::new(DiskStore::open(&directory.store_path(), store_options(directory, cache_bytes)?)?))
+pub(crate) fn open_store(directory: &DataDirectory) -> Result<DiskStore, Failure> {
+    Ok(DiskStore::open(&directory.store_path(), store_options(directory, None)?)?)
 }
 
 fn store_options(directory: &DataDirectory, cache_bytes: Option<u64>) -> Result<StoreOptions, Failure> {

@@ -24,8 +24,6 @@ fn main() -> Result<()> {
 fn open(options: StoreOptions) -> Result<(tempfile::TempDir, DiskStore)> {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let store = DiskStore::open(folder.path(), StoreOptions { has_threads: false, ..options })?;
-    store.allow_edits();
-    store.allow_prefixes();
     store.create_keyspace(NAME)?;
     Ok((folder, store))
 }

@@ -1,7 +1,7 @@
-//! Encodings of the records that this crate writes: Raft log state, log batches and key-value batches. Only the engines
-//! of this crate use them.
+//! Encodings of the records that this crate writes: Raft log state, log batches and key-value batches. The engines of this
+//! crate use them, and `conversion` reads the sealed records of an earlier store.
 //!
-//! Invariant: every decoded record was sealed by [`seal`], so damaged bytes cause a [`Fault`] and are never decoded as
+//! Invariant: every decoded record was sealed by `seal`, so damaged bytes cause a [`Fault`] and are never decoded as
 //! another value. Integers are little-endian. `docs/internals/formats/` describes the records byte by byte.
 
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term};
@@ -32,7 +32,7 @@ pub(crate) fn seal_as(version: u8, body: &[u8]) -> Vec<u8> {
 }
 
 /// The body of a sealed record. `what` names the record in the fault.
-pub(crate) fn unseal(record: Bytes, what: &str) -> Result<Bytes> {
+pub fn unseal(record: Bytes, what: &str) -> Result<Bytes> {
     unseal_as(VERSION, record, what)
 }
 
@@ -65,25 +65,29 @@ fn checksum(version: u8, body: &[u8]) -> u32 {
 }
 
 /// Reads fields from the front of a record, and fails at its end.
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     bytes: Bytes,
     what: &'a str,
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(bytes: Bytes, what: &'a str) -> Reader<'a> {
+    /// `what` names the record in faults.
+    pub fn new(bytes: Bytes, what: &'a str) -> Reader<'a> {
         Reader { bytes, what }
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8> {
+    /// One byte.
+    pub fn u8(&mut self) -> Result<u8> {
         self.take(1).map(|mut field| field.get_u8())
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32> {
+    /// A number of 4 bytes.
+    pub fn u32(&mut self) -> Result<u32> {
         self.take(4).map(|mut field| field.get_u32_le())
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64> {
+    /// A number of 8 bytes.
+    pub fn u64(&mut self) -> Result<u64> {
         self.take(8).map(|mut field| field.get_u64_le())
     }
 
@@ -93,18 +97,21 @@ impl<'a> Reader<'a> {
         self.take(length as usize)
     }
 
-    pub(crate) fn take(&mut self, length: usize) -> Result<Bytes> {
+    /// So many bytes.
+    pub fn take(&mut self, length: usize) -> Result<Bytes> {
         if self.bytes.len() < length {
             return Err(Fault::corruption(format!("{} ends in the middle of a field", self.what)));
         }
         Ok(self.bytes.split_to(length))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether all bytes were read.
+    pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    pub(crate) fn remaining(&self) -> usize {
+    /// The number of bytes that were not read.
+    pub fn remaining(&self) -> usize {
         self.bytes.len()
     }
 
@@ -147,8 +154,8 @@ pub(crate) fn put_keyspace(out: &mut Vec<u8>, name: KeyspaceName) {
     out.put_u32_le(name.generation.get());
 }
 
-/// Reads what [`put_keyspace`] wrote.
-pub(crate) fn keyspace(reader: &mut Reader<'_>) -> Result<KeyspaceName> {
+/// Reads a keyspace's name: shard, replica, generation.
+pub fn keyspace(reader: &mut Reader<'_>) -> Result<KeyspaceName> {
     Ok(KeyspaceName {
         shard: ShardId(reader.u64()?),
         replica: ReplicaId(reader.u64()?),

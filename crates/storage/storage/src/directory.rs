@@ -22,8 +22,8 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 pub use self::ballast::DirectoryVolume;
-use self::identity::IDENTITY_FILE;
-pub use self::identity::{Format, Identity};
+pub use self::identity::Identity;
+use self::identity::{Format, IDENTITY_FILE};
 pub use self::keys::KeyStatus;
 use self::keys::SavedKeys;
 use self::lock::{DirectoryLock, LOCK_FILE};
@@ -34,7 +34,8 @@ use crate::files::{create_folder, if_present, io, sync_folder};
 use crate::{Fault, Keyring, MasterKey, Result};
 
 const DERIVED_FOLDER: &str = "segments";
-const SUBDIRECTORIES: [&str; 2] = ["store", "raft"];
+const STORE_FOLDER: &str = "store";
+const SUBDIRECTORIES: [&str; 2] = [STORE_FOLDER, "raft"];
 
 /// An open data directory.
 pub struct DataDirectory {
@@ -82,7 +83,7 @@ impl DataDirectory {
         let keys = SavedKeys::prepare(path, masters)?;
         let directory = DataDirectory { identity, ..DataDirectory::locked(path, lock, keys) };
         if directory.keyring.is_on() {
-            directory.raise_format(Format::ENCRYPTED)?;
+            directory.change_format(Format::encrypted)?;
         }
         Ok(directory)
     }
@@ -117,19 +118,26 @@ impl DataDirectory {
                 identity.cluster_id
             ))),
             None => {
-                let format = if self.keyring.is_on() { Format::ENCRYPTED } else { Format::EDITS };
-                identity::write(&self.path, &identity, format)?;
+                identity::write(&self.path, &identity, self.current_format())?;
                 self.identity = Some(identity);
                 Ok(())
             }
         }
     }
 
-    /// Records durably that the directory has at least this format, so that programs without it refuse the directory.
-    pub fn raise_format(&self, format: Format) -> Result<()> {
+    /// Records durably that the directory has the current format, so that programs without that format refuse the directory.
+    pub fn raise_format(&self) -> Result<()> {
+        self.change_format(|present| present.max(self.current_format()))
+    }
+
+    fn current_format(&self) -> Format {
+        if self.keyring.is_on() { Format::CURRENT.encrypted() } else { Format::CURRENT }
+    }
+
+    fn change_format(&self, change: impl Fn(Format) -> Format) -> Result<()> {
         match identity::read(&self.path)? {
-            Some((identity, present)) if present.with(format) != present => {
-                identity::write(&self.path, &identity, present.with(format))
+            Some((identity, present)) if change(present) != present => {
+                identity::write(&self.path, &identity, change(present))
             }
             _ => Ok(()),
         }
@@ -158,7 +166,7 @@ impl DataDirectory {
 
     /// The path of the store.
     pub fn store_path(&self) -> PathBuf {
-        self.path.join("store")
+        DataDirectory::store_path_in(&self.path)
     }
 
     /// The path of the files that are derived from the store. They are removed when it is replaced or set aside.
@@ -186,7 +194,7 @@ impl DataDirectory {
 }
 
 /// Free space for this process on the disk of a folder, in bytes.
-pub(crate) fn free_bytes(path: &Path) -> Result<u64> {
+fn free_bytes(path: &Path) -> Result<u64> {
     disk_facts(path).map(|facts| facts.f_bavail.saturating_mul(facts.f_frsize))
 }
 

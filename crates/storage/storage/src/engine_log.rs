@@ -203,7 +203,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
     }
 
     /// Begins to record what is durable, now and after every later start. Programs of data directory format 1 would not
-    /// update the record, so they must not open the log any more.
+    /// update the record, so the directory must be converted first.
     pub fn begin_recording(&self) -> Result<()> {
         self.files.record(true)
     }

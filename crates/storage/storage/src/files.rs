@@ -1,4 +1,4 @@
-//! Operations on files and folders that the parts of this crate share. Each error names the operation and the path.
+//! Operations on files and folders that the parts of this crate and `conversion` share. Each error names the operation and the path.
 //!
 //! The methods work on any [`FileSystem`], and the functions on that of the operating system.
 
@@ -9,7 +9,7 @@ use crate::file_system::{FileSystem, OsFileSystem};
 use crate::{Fault, Result, blocking};
 
 /// The mode of a file that only its owner can read.
-pub(crate) const PRIVATE_FILE: u32 = 0o600;
+pub const PRIVATE_FILE: u32 = 0o600;
 const PRIVATE_FOLDER: u32 = 0o700;
 /// The process's mask takes bits away from it.
 const USUAL_FOLDER: u32 = 0o777;
@@ -17,7 +17,7 @@ const USUAL_FOLDER: u32 = 0o777;
 const OS: &dyn FileSystem = &OsFileSystem;
 
 /// Converts an I/O error into a fault.
-pub(crate) fn io<T>(what: &str, path: &Path, result: std::io::Result<T>) -> Result<T> {
+pub fn io<T>(what: &str, path: &Path, result: std::io::Result<T>) -> Result<T> {
     result.map_err(|error| {
         let message = format!("{what} {} failed: {error}", path.display());
         match error.kind() {
@@ -78,12 +78,12 @@ impl dyn FileSystem {
     }
 
     /// Removes a file, if there is one.
-    pub(crate) fn remove_if_present(&self, path: &Path) -> Result<()> {
+    pub fn remove_if_present(&self, path: &Path) -> Result<()> {
         io("removing", path, if_present(self.remove(path))).map(drop)
     }
 
     /// Replaces a file, or creates it. On return, the new contents are durable. A crash leaves the old or the new ones.
-    pub(crate) fn replace_file(&self, path: &Path, contents: &[u8], mode: u32) -> Result<()> {
+    pub fn replace_file(&self, path: &Path, contents: &[u8], mode: u32) -> Result<()> {
         let new = path.with_added_extension("new");
         // A file that an interrupted attempt left behind may have another mode.
         self.remove_if_present(&new)?;
@@ -116,11 +116,13 @@ pub(crate) fn sync_folder(path: &Path) -> Result<()> {
     synced(path, OS.sync_folder(path))
 }
 
-pub(crate) fn list_folder(path: &Path) -> Result<Vec<PathBuf>> {
+/// The paths of a folder's items, sorted. A missing folder has none.
+pub fn list_folder(path: &Path) -> Result<Vec<PathBuf>> {
     OS.list_folder(path)
 }
 
-pub(crate) fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
+/// The contents of a file; `None` if there is no such file.
+pub fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
     OS.read_if_present(path)
 }
 

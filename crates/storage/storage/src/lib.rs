@@ -22,12 +22,12 @@ pub mod misses;
 pub mod log;
 
 // Files, their encoding, and the data directory.
-mod codec;
+pub mod codec;
 pub mod encryption;
 mod page_cache;
 pub mod file_system;
 mod memory_file_system;
-mod files;
+pub mod files;
 mod lost_range;
 pub mod directory;
 pub mod temporary;
@@ -37,11 +37,9 @@ pub mod derived;
 pub mod engine_log;
 pub mod group_commit;
 
-// The store on disk: its two engines, and the choice between them.
+// The store on disk.
 mod store_options;
 mod lsm;
-mod legacy;
-mod disk_store;
 
 // The store and the Raft log in memory, with injected faults.
 pub mod memory;
@@ -50,18 +48,16 @@ pub use allocator::{allocated_bytes, purge, set_purge};
 pub use blocking::blocking;
 pub use budget::{DiskBudget, DiskReservation, Purpose, Shortage, Volume};
 pub use cursor::{Chunk, Cursor, Pair};
-pub use directory::{DataDirectory, Format, Identity, SetAside};
-pub use disk_store::{DiskStore, MigrationLimits};
+pub use directory::{DataDirectory, Identity, SetAside};
 pub use encryption::{Keyring, MasterKey};
 pub use engine_log::{EngineRaftLog, LogErasure, LogOptions, SalvagedLog};
 pub use fault::{Fault, FaultKind, Result};
 pub use group_commit::{GroupCommitOptions, GroupCommitStatistics, GroupCommitWriter};
 pub use kv::{Direction, KeyRange, KvBatch, KvOp};
-pub use legacy::fjall_store::{FjallOptions, FjallStore};
 pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWrites, WriteDone};
 pub use lost_range::LostRange;
 pub use lsm::export::{export, import, import_reusing};
-pub use lsm::{SalvagedStore, TableErasure, fuzz};
+pub use lsm::{DiskStore, SalvagedStore, TableErasure, fuzz};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use pacer::{CompactionPacer, PacedCompaction};
 pub use progress::Progress;

@@ -93,12 +93,12 @@ use self::view::LsmView;
 use crate::files::io;
 use crate::store::{ImportedBlock, check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{
-    CompactionDone, Compressors, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store,
-    StoreOptions, StoreStatistics, View,
+    CompactionDone, CompactionPacer, Compressors, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result,
+    Store, StoreOptions, StoreStatistics, View,
 };
 
-/// The [`Store`] of data directory format 2. Dropping it flushes it. Views may outlive it.
-pub(crate) struct LsmStore {
+/// The [`Store`] on disk. Dropping it stops its background work and flushes it. Views may outlive it.
+pub struct DiskStore {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     verified: Mutex<Option<verify::Pass>>,
@@ -137,9 +137,26 @@ struct Shared {
     poison: OnceLock<Fault>,
 }
 
-impl LsmStore {
-    /// Opens the store in `folder`, or creates it.
-    pub(crate) fn open(folder: &Path, options: StoreOptions) -> Result<LsmStore> {
+impl DiskStore {
+    /// Opens the store in `folder`, or creates it. The data directory must not have an earlier format.
+    pub fn open(folder: &Path, options: StoreOptions) -> Result<DiskStore> {
+        let created = options.file_system.ensure_folder(folder);
+        created
+            .and_then(|()| DiskStore::open_files(&DiskStore::files_path(folder), options))
+            .map_err(|fault| fault.context(format!("opening the store in {}", folder.display())))
+    }
+
+    /// Reads all of the store in `folder`, and opens what is intact. Changes no file.
+    pub fn salvage(folder: &Path, options: &StoreOptions) -> Result<SalvagedStore> {
+        SalvagedStore::open(&DiskStore::files_path(folder), options)
+    }
+
+    /// The subfolder that has all files of the store in `folder`.
+    pub fn files_path(folder: &Path) -> PathBuf {
+        folder.join("lsm")
+    }
+
+    fn open_files(folder: &Path, options: StoreOptions) -> Result<DiskStore> {
         let system = &options.file_system;
         system.ensure_folder(folder)?;
         let (mut manifest, records) = Manifest::open(folder, &options)?;
@@ -190,14 +207,15 @@ impl LsmStore {
             stopping: false.into(),
             poison: OnceLock::new(),
         });
-        let mut store = LsmStore { shared, threads: Vec::new(), verified: Mutex::default() };
+        let mut store = DiskStore { shared, threads: Vec::new(), verified: Mutex::default() };
         if store.shared.options.has_threads {
             background::start(&store.shared, &mut store.threads)?;
         }
         Ok(store)
     }
 
-    pub(crate) fn statistics(&self) -> StoreStatistics {
+    /// Current sizes and counters. Visits every keyspace, but does not read from disk.
+    pub fn statistics(&self) -> StoreStatistics {
         let shared = &self.shared;
         let ((own_bytes, capacity), cache_bytes_max) =
             (shared.files.cache.bytes(), shared.options.cache_bytes);
@@ -207,7 +225,6 @@ impl LsmStore {
             cache_bytes_max,
             memtable_bytes: shared.memtable_bytes.load(Ordering::Relaxed),
             table_bytes: shared.all().iter().map(|keyspace| keyspace.version().table_bytes()).sum(),
-            journals: 0,
             compactions_active: shared.compactions_active.load(Ordering::Relaxed),
             compactions: shared.compactions.load(Ordering::Relaxed),
             pinned_bytes: self.pinned_bytes(),
@@ -215,34 +232,29 @@ impl LsmStore {
         }
     }
 
-    pub(crate) fn allow_edits(&self) {
-        self.shared.manifest.lock().allows_edits = true;
-    }
-
-    pub(crate) fn allow_prefixes(&self) {
-        self.shared.files.shares_prefixes.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn limit_cache(&self, bytes: u64) {
+    /// Keeps the cache below this size, even if [`StoreOptions::cache_bytes`] is larger.
+    pub fn limit_cache(&self, bytes: u64) {
         self.shared.files.cache.limit(bytes);
     }
 
-    pub(crate) fn cached_bytes(&self) -> u64 {
+    /// The size of the blocks in the cache.
+    pub fn cached_bytes(&self) -> u64 {
         self.shared.files.cache.bytes().0
     }
 
-    pub(crate) fn step(&self) -> Result<bool> {
-        background::step(&self.shared)
+    /// Sets [`StoreOptions::pacer`], once.
+    pub fn pace_with(&self, pacer: Box<dyn CompactionPacer>) {
+        self.shared.options.pacer.get_or_init(|| pacer);
     }
 
-    /// Makes every later write fail.
-    pub(crate) fn poison(&self, fault: Fault) {
-        let _ = self.shared.poison_on_fault::<()>(Err(fault));
+    /// Does the next background work of a store without threads. Returns whether there was any.
+    pub fn step(&self) -> Result<bool> {
+        background::step(&self.shared)
     }
 
     /// Writes a batch and sets the applied index, if `check` accepts the present one. Waits while flushes or compactions
     /// are behind.
-    pub(crate) fn write(
+    fn write(
         &self,
         name: KeyspaceName,
         batch: &KvBatch,
@@ -289,7 +301,7 @@ fn ascends(name: KeyspaceName, applied: LogIndex) -> impl FnOnce(LogIndex) -> Re
     move |before| if applied > before { Ok(()) } else { Err(not_ascending(name, before, applied)) }
 }
 
-impl Drop for LsmStore {
+impl Drop for DiskStore {
     fn drop(&mut self) {
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.stopped.raise();
@@ -305,7 +317,7 @@ impl Drop for LsmStore {
     }
 }
 
-impl Store for LsmStore {
+impl Store for DiskStore {
     fn create_keyspace(&self, name: KeyspaceName) -> Result<()> {
         self.shared.check_poison()?;
         self.shared.keyspaces.write().entry(name).or_insert_with(|| {

@@ -1,6 +1,5 @@
 //! The interface of the state store: keyspaces of ordered keys, one for each replica and generation.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -320,11 +319,11 @@ impl<V: View + ?Sized> Cursor for ScanCursor<V> {
     }
 }
 
-/// Longest key, in bytes: `fjall` stores the length of a key in 16 bits.
+/// Longest key, in bytes: a block stores the length of a key in 16 bits.
 pub const KEY_BYTES_MAX: usize = 65_535;
 
 /// The lowest first byte of a caller's key. The store reserves keys below it.
-pub(crate) const USER_KEYS_START: u8 = 1;
+pub const USER_KEYS_START: u8 = 1;
 
 /// Fails when a key of the batch is too long or reserved by the store (empty, or with a zero byte at its start).
 pub(crate) fn check_keys(name: KeyspaceName, batch: &KvBatch) -> Result<()> {
@@ -348,23 +347,6 @@ pub(crate) fn check_ingested(name: KeyspaceName, last: &Bytes, batch: &KvBatch) 
         return Err(Fault::corruption(format!("keyspace {name} can ingest only values whose keys ascend")));
     }
     check_keys(name, batch)
-}
-
-/// The same changes with a delete for each key of a deleted range, for an engine that cannot delete ranges.
-pub(crate) fn without_ranges<'a>(
-    store: &dyn Store,
-    name: KeyspaceName,
-    batch: &'a KvBatch,
-) -> Result<Cow<'a, KvBatch>> {
-    if batch.deleted_ranges.is_empty() {
-        return Ok(Cow::Borrowed(batch));
-    }
-    let (view, mut plain) = (store.view(name)?, KvBatch::default());
-    for pair in batch.deleted_ranges.iter().flat_map(|range| view.scan(range.clone(), Direction::Forward)) {
-        plain.delete(pair?.0);
-    }
-    plain.ops.extend_from_slice(&batch.ops);
-    Ok(Cow::Owned(plain))
 }
 
 pub(crate) fn no_keyspace(name: KeyspaceName) -> Fault {

@@ -1,4 +1,4 @@
-//! The settings and statistics of the store on disk, which both of its engines share.
+//! The settings and statistics of the store on disk.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub struct StoreOptions {
     pub cores: usize,
     /// Whether `Store::verify` notes in a file how far it is, so that the next process begins there.
     pub saves_verification: bool,
-    /// Where its files are. A store of format 1 is always on that of the operating system.
+    /// Where its files are.
     pub file_system: Arc<dyn FileSystem>,
     /// Where opening reports what it does.
     pub progress: Arc<Progress>,
@@ -38,7 +38,7 @@ pub struct StoreOptions {
     pub pacer: Arc<OnceLock<Box<dyn CompactionPacer>>>,
     /// The disk space for flushes and compactions.
     pub budget: DiskBudget,
-    /// What its files are encrypted with. A store of format 1 has no keys.
+    /// What its files are encrypted with.
     pub keyring: Keyring,
 }
 
@@ -91,7 +91,7 @@ impl StoreOptions {
     }
 }
 
-/// Sizes and counters of the store. Read with [`DiskStore::statistics`].
+/// Sizes and counters of the store. Read with `DiskStore::statistics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStatistics {
     /// Size of the cached blocks, and of the part of the cache that is lent.
@@ -102,8 +102,6 @@ pub struct StoreStatistics {
     pub memtable_bytes: u64,
     /// Size of the tables on disk, over all keyspaces.
     pub table_bytes: u64,
-    /// Files of the store's journal. Only format 1 has one.
-    pub journals: u64,
     /// Running compactions.
     pub compactions_active: u64,
     /// Completed compactions since the start.

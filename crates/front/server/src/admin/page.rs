@@ -341,7 +341,6 @@ fn store(out: &mut Exposition, running: &Running) {
         number(store.tombstones_skipped),
     );
     out.gauge("psdb_store_table_bytes", "Size of the store's tables on disk.", number(store.table_bytes));
-    out.gauge("psdb_store_journals", "Journal files of the store.", number(store.journals));
     out.gauge("psdb_store_compactions_active", "Running compactions.", number(store.compactions_active));
     out.counter("psdb_store_compactions_total", "Completed compactions.", number(store.compactions));
     let free_bytes = running.disk.free_bytes();

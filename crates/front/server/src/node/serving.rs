@@ -23,7 +23,6 @@ use crate::engines::{Engines, write_port_file};
 use crate::erasure::Erasure;
 use crate::facts::ProcessFacts;
 use crate::founding::Founding;
-use crate::legacy::Migration;
 use crate::logging::{QUEUE, RecentLog};
 use crate::runtime::spawn;
 use crate::{Failure, identity_providers, password_reset};
@@ -108,13 +107,6 @@ impl Foundation {
         }
         let resets = password_reset::answer_requests(self.settings.data.clone(), state.clone());
         background.push(spawn(resets));
-        let reserve = self.settings.disk_reserve_bytes;
-        let migration = Migration {
-            engines: engines.clone(),
-            directory: self.directory.clone(),
-            disk_reserve_bytes: reserve,
-        };
-        background.push(spawn(migration.run(host.clone(), self.warnings.clone())));
         if let Some(encryption) = self.encryption.clone() {
             background.push(spawn(encryption.run(engines.clone(), host.clone(), self.warnings.clone())));
         }

@@ -18,32 +18,27 @@ pub(super) const SPARE: &str = "identity";
 
 /// The version of a data directory. A program refuses a directory with a version that it does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Format(u32);
+pub(super) struct Format(u32);
 
 impl Format {
-    /// The store has the engine `lsm`, and the Raft log has a record of what is durable. In format 1, the store is a database of `fjall`.
-    pub const LSM: Format = Format(2);
-    /// The store's manifest records edits, and its tables can have holes.
-    pub const EDITS: Format = Format(3);
-    /// Files are encrypted. Only a directory with a keyring has this format.
-    pub const ENCRYPTED: Format = Format(4);
-    /// The keys of the store's blocks can share their prefixes. Files are not encrypted.
-    pub const PREFIXES: Format = Format(5);
+    /// The first format that can be encrypted. The store's manifest records edits.
+    pub(super) const EDITS: Format = Format(3);
+    /// The same with encrypted files. Only a directory with a keyring has an encrypted format.
+    const ENCRYPTED_EDITS: Format = Format(4);
+    /// The format that the engines write. The keys of the store's blocks can share their prefixes.
+    pub(super) const CURRENT: Format = Format(5);
     /// The same with encrypted files.
-    const ENCRYPTED_PREFIXES: Format = Format(6);
+    const ENCRYPTED_CURRENT: Format = Format(6);
     /// The newest format that this program reads.
-    pub const NEWEST: Format = Format::ENCRYPTED_PREFIXES;
+    const NEWEST: Format = Format::ENCRYPTED_CURRENT;
 
     pub(super) fn is_encrypted(self) -> bool {
-        matches!(self, Format::ENCRYPTED | Format::ENCRYPTED_PREFIXES)
+        matches!(self, Format::ENCRYPTED_EDITS | Format::ENCRYPTED_CURRENT)
     }
 
-    /// The lowest format that has everything of both.
-    pub(super) fn with(self, other: Format) -> Format {
-        match self.max(other) {
-            Format::PREFIXES if self.min(other).is_encrypted() => Format::ENCRYPTED_PREFIXES,
-            higher => higher,
-        }
+    /// The same format with encrypted files.
+    pub(super) fn encrypted(self) -> Format {
+        if self < Format::CURRENT { Format::ENCRYPTED_EDITS } else { Format::ENCRYPTED_CURRENT }
     }
 }
 

@@ -118,8 +118,8 @@ impl SavedKeys {
             (Some(found), _) => SavedKeys { master, ..found },
             (None, Some(format)) if format < Format::EDITS => {
                 return Err(Fault::directory(format!(
-                    "The data directory {} has an earlier format, which cannot be encrypted. Complete the upgrade of the cluster \
-                     without a key, and then restart the node with one.",
+                    "The data directory {} has an earlier format, which cannot be encrypted. Start the node once without a \
+                     key, which converts the directory, and then restart it with one.",
                     directory.display()
                 )));
             }

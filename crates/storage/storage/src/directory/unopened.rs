@@ -1,10 +1,10 @@
 //! What can be said of a data directory without opening it. Invariant: nothing here writes or locks.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::identity::IDENTITY_FILE;
-use super::{DataDirectory, LOCK_FILE};
+use super::identity::{self, Format, IDENTITY_FILE};
+use super::{DataDirectory, LOCK_FILE, STORE_FOLDER};
 use crate::{Fault, Result};
 
 /// Files that only the storage engines of MongoDB write.
@@ -28,6 +28,16 @@ impl DataDirectory {
     /// Whether the directory belongs to a node of a cluster.
     pub fn has_identity(path: &Path) -> bool {
         path.join(IDENTITY_FILE).exists()
+    }
+
+    /// Whether the directory belongs to a node, and has a format before the one that the engines write. Fails for a newer format.
+    pub fn has_earlier_format(path: &Path) -> Result<bool> {
+        Ok(identity::peek(path)?.is_some_and(|(_, format)| format < Format::CURRENT))
+    }
+
+    /// The path of the directory's store.
+    pub fn store_path_in(path: &Path) -> PathBuf {
+        path.join(STORE_FOLDER)
     }
 
     /// The process that has the directory open, if this one can see it. Needs Linux.

@@ -25,9 +25,9 @@ pub(super) const PLAIN: u8 = 1;
 pub(super) const LZ4: u8 = 2;
 /// An envelope with the bytes and one of the other kinds. Its length follows in place of a checksum.
 pub(super) const ENCRYPTED: u8 = 3;
-/// LZ4 of a block whose keys share `prefixes`, after its length. Only from data directory format 5 on.
+/// LZ4 of a block whose keys share `prefixes`, after its length.
 pub(super) const PREFIXED: u8 = 4;
-/// A Zstandard frame, after its length. From format 5 on, as the next kind.
+/// A Zstandard frame, after its length.
 pub(super) const ZSTD: u8 = 5;
 /// The same of a block whose keys share `prefixes`.
 pub(super) const PREFIXED_ZSTD: u8 = 6;
@@ -281,11 +281,11 @@ impl<'p> Packed<'p> {
         Packed { body: plain.into(), kind: PLAIN }
     }
 
-    /// Plain if compression gains too little. Without a compressor, it has the form of the formats before 5.
-    pub(super) fn compressed(plain: &'p [u8], compressor: Option<Compressor>) -> Packed<'p> {
+    /// Plain if compression gains too little.
+    pub(super) fn compressed(plain: &'p [u8], compressor: Compressor) -> Packed<'p> {
         #[cfg(test)]
         COMPRESSED_BYTES.set(COMPRESSED_BYTES.get() + plain.len());
-        if compressor == Some(Compressor::None) {
+        if compressor == Compressor::None {
             return Packed::plain(plain);
         }
         let with_length = |compressed: Vec<u8>| {
@@ -293,11 +293,11 @@ impl<'p> Packed<'p> {
             codec::put_blob(&mut body, &compressed);
             Some(body).filter(|body| is_worth(body, plain))
         };
-        let (body, kind) = match (compressor.and_then(|_| prefixes::share(plain)), compressor) {
-            (Some(shared), Some(Compressor::Zstd)) => {
+        let (body, kind) = match (prefixes::share(plain), compressor) {
+            (Some(shared), Compressor::Zstd) => {
                 (zstandard::compress(&shared).and_then(with_length), PREFIXED_ZSTD)
             }
-            (None, Some(Compressor::Zstd)) => (zstandard::compress(plain).and_then(with_length), ZSTD),
+            (None, Compressor::Zstd) => (zstandard::compress(plain).and_then(with_length), ZSTD),
             (Some(shared), _) => (with_length(lz4_flex::block::compress_prepend_size(&shared)), PREFIXED),
             (None, _) => (compressed(plain), LZ4),
         };
@@ -306,11 +306,6 @@ impl<'p> Packed<'p> {
 
     pub(super) fn size_bytes(&self) -> usize {
         self.body.len()
-    }
-
-    /// Whether the formats before 5 lack its kind.
-    pub(super) fn needs_format_5(&self) -> bool {
-        ![PLAIN, LZ4].contains(&self.kind)
     }
 
     /// The form for another node: the bytes, and then the kind.
@@ -494,7 +489,8 @@ mod tests {
     #[test]
     fn an_encrypted_block_is_compressed_first_and_no_checksum_passes_a_changed_one() {
         let keyring = Keyring::generate(false);
-        let (body, end) = store(Packed::compressed(&[7; 1_000], None), PLACE, keyring.current().as_ref());
+        let (body, end) =
+            store(Packed::compressed(&[7; 1_000], Compressor::Lz4), PLACE, keyring.current().as_ref());
         let (intact, open) = ([&body[..], &end].concat(), |stored| restore_with(stored, PLACE, &keyring));
         assert!(intact.len() < 100 && open(intact.clone()) == Some(vec![7; 1_000].into()));
         for bit in 0..intact.len() * 8 {
@@ -513,7 +509,8 @@ mod tests {
         builder.push(b"b", None);
         builder.push(b"c", Some(b""));
         builder.finish(|plain| {
-            let packed = if compress { Packed::compressed(plain, None) } else { Packed::plain(plain) };
+            let packed =
+                if compress { Packed::compressed(plain, Compressor::Lz4) } else { Packed::plain(plain) };
             let (body, end) = store(packed, PLACE, None);
             [&body[..], &end].concat()
         })
@@ -525,9 +522,9 @@ mod tests {
             (0..count).flat_map(|number| crc32fast::hash(&number.pow(2).to_le_bytes()).to_le_bytes())
         };
         let mut plain = vec![0; 32 * SAMPLE_BYTES];
-        assert_eq!(store(Packed::compressed(&plain, None), PLACE, None).1[0], LZ4);
+        assert_eq!(store(Packed::compressed(&plain, Compressor::Lz4), PLACE, None).1[0], LZ4);
         plain.splice(16 * SAMPLE_BYTES..17 * SAMPLE_BYTES, noise(SAMPLE_BYTES as u32 / 4));
-        let (body, end) = store(Packed::compressed(&plain, None), PLACE, None);
+        let (body, end) = store(Packed::compressed(&plain, Compressor::Lz4), PLACE, None);
         assert_eq!(end[0], PLAIN);
         assert!(restore([&body[..], &end].concat(), PLACE).is_some_and(|restored| restored == plain));
     }

@@ -12,7 +12,7 @@ use base::ShardId;
 
 use super::file::FileNumber;
 use super::run::TableRun;
-use super::{LsmStore, commit, label, manifest};
+use super::{DiskStore, commit, label, manifest};
 use crate::files::synced;
 use crate::{KeyspaceName, Purpose, Result, StoreOptions};
 
@@ -23,15 +23,17 @@ const ROUNDS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub struct TableErasure(BTreeSet<FileNumber>);
 
-impl LsmStore {
-    pub(crate) fn begin_erasure(&self, shards: &BTreeSet<ShardId>) -> Result<TableErasure> {
+impl DiskStore {
+    /// Begins to erase the tables of these shards that compactions have replaced, and those of dropped keyspaces.
+    pub fn begin_erasure(&self, shards: &BTreeSet<ShardId>) -> Result<TableErasure> {
         // This removes the files that only replaced tables have used.
         commit::execute(&self.shared, Vec::new())?;
         let is_dropped = |name: &KeyspaceName| self.shared.get(*name).is_err();
         self.files_with_dead(|name| shards.contains(&name.shard) || is_dropped(name)).map(TableErasure)
     }
 
-    pub(crate) fn finish_erasure(&self, erasure: &TableErasure) -> Result<bool> {
+    /// Takes a step of an erasure. Returns whether no file has its tables any more.
+    pub fn finish_erasure(&self, erasure: &TableErasure) -> Result<bool> {
         self.empty_files(&erasure.0)?;
         let mut is_done = true;
         {
@@ -49,12 +51,15 @@ impl LsmStore {
         Ok(is_done)
     }
 
-    /// The keyspaces in the manifest of a store that is not open.
-    pub(crate) fn keyspaces_in(folder: &Path, options: &StoreOptions) -> Result<Vec<KeyspaceName>> {
-        Ok(manifest::read(&*options.file_system, folder, &options.keyring)?.into_keys().collect())
+    /// The keyspaces in the manifest of the store in `folder`, which is not open. Changes no file.
+    pub fn keyspaces_in(folder: &Path, options: &StoreOptions) -> Result<Vec<KeyspaceName>> {
+        let records =
+            manifest::read(&*options.file_system, &DiskStore::files_path(folder), &options.keyring)?;
+        Ok(records.into_keys().collect())
     }
 
-    pub(crate) fn erase_dropped(&self) -> Result<bool> {
+    /// Rewrites about one full table of the files that dropped keyspaces have shared. Returns whether no file has anything of them.
+    pub fn erase_dropped(&self) -> Result<bool> {
         if !self.shared.needs_erasure.swap(false, Ordering::AcqRel) {
             return Ok(true);
         }
@@ -63,7 +68,8 @@ impl LsmStore {
         result
     }
 
-    pub(crate) fn remove_damaged_manifests(&self) -> Result<()> {
+    /// Removes the damaged copies of the manifest that were kept. They have some keys of each keyspace.
+    pub fn remove_damaged_manifests(&self) -> Result<()> {
         let files = &self.shared.files;
         self.shared.manifest.lock().remove_damaged()?;
         self.shared.poison_on_fault(synced(&files.folder, files.system.sync_folder(&files.folder)))

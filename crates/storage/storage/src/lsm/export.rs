@@ -140,7 +140,7 @@ impl Packer {
         let handled_bytes = self.builder.size_bytes();
         if handled_bytes > 0 {
             let bytes =
-                self.builder.finish(|plain| Packed::compressed(plain, Some(self.compressor)).into_exported());
+                self.builder.finish(|plain| Packed::compressed(plain, self.compressor).into_exported());
             self.ready.push_back(ExportedBlock {
                 bytes,
                 bound: Bytes::copy_from_slice(&self.last),

@@ -53,8 +53,6 @@ pub(super) struct Files {
     pub(super) system: Arc<dyn FileSystem>,
     pub(super) folder: PathBuf,
     pub(super) keyring: Keyring,
-    /// Whether new blocks may share the prefixes of their keys, and have another compressor than LZ4.
-    pub(super) shares_prefixes: AtomicBool,
     pub(super) compressors: Mutex<Compressors>,
     /// All files, with those that are being written or that only views still read.
     all: Mutex<BTreeMap<FileNumber, Weak<TableFile>>>,
@@ -118,7 +116,6 @@ impl Files {
             system: store.file_system.clone(),
             folder: folder.to_owned(),
             keyring: store.keyring.clone(),
-            shares_prefixes: false.into(),
             compressors: Mutex::new(Box::new(|_| Compressor::default())),
             all: Mutex::default(),
             next_number: AtomicU64::new(next.0),
@@ -181,9 +178,9 @@ impl Files {
 }
 
 impl TableFile {
-    /// The compressor of a keyspace's new blocks. `None` while they must have the form of the formats before 5.
-    pub(super) fn compressor_of(&self, name: KeyspaceName) -> Option<Compressor> {
-        self.files.shares_prefixes.load(Ordering::Acquire).then(|| self.files.compressors.lock()(name.shard))
+    /// The compressor of a keyspace's new blocks.
+    pub(super) fn compressor_of(&self, name: KeyspaceName) -> Compressor {
+        self.files.compressors.lock()(name.shard)
     }
 
     pub(super) fn path(&self) -> PathBuf {

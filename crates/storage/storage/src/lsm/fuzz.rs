@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::{Generation, LogIndex, ReplicaId, ShardId};
 use bytes::Bytes;
 
-use super::LsmStore;
+use super::DiskStore;
 use super::block::{self, BlockAddress};
 use super::file::{Extent, FileNumber, Files};
 use super::manifest::{self, KeyspaceState, Manifest};
@@ -74,8 +74,7 @@ fn options() -> StoreOptions {
 fn use_store_with(file: &str, contents: &[u8], options: StoreOptions) -> Result<usize> {
     let folder = Path::new(FOLDER);
     options.file_system.replace_file(&folder.join(file), contents, PRIVATE_FILE)?;
-    let (store, mut keys) = (LsmStore::open(folder, options.clone())?, 0);
-    store.allow_edits();
+    let (store, mut keys) = (DiskStore::open_files(folder, options.clone())?, 0);
     for name in store.keyspaces()? {
         keys += read(&store, name)?;
         let mut batch = KvBatch::default();
@@ -91,11 +90,11 @@ fn use_store_with(file: &str, contents: &[u8], options: StoreOptions) -> Result<
         .and_then(|_| store.verify(u64::MAX))
         .expect("damage concerns only its keyspace");
     drop(store);
-    LsmStore::open(folder, options).expect("a store opens what it has written");
+    DiskStore::open_files(folder, options).expect("a store opens what it has written");
     Ok(keys)
 }
 
-fn read(store: &LsmStore, name: KeyspaceName) -> Result<usize> {
+fn read(store: &DiskStore, name: KeyspaceName) -> Result<usize> {
     let (view, middle) = (store.view(name)?, KeyRange::new("b", "m"));
     let (mut cursor, mut numbers) = (view.clone().cursor(), 0..);
     (b'a'..b'i').for_each(|key| drop(cursor.get(&[key])));

@@ -18,7 +18,7 @@ use super::keyspace::Keyspace;
 use super::run::TableRun;
 use super::table::Table;
 use super::writer::{FileWriter, TableWriter};
-use super::{LsmStore, Shared, commit, label};
+use super::{DiskStore, Shared, commit, label};
 use crate::store::{ImportedBlock, USER_KEYS_START, check_ingested, no_keyspace};
 use crate::{DiskReservation, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store};
 
@@ -55,7 +55,7 @@ pub(super) fn add(shared: &Shared, keyspace: &Keyspace, pairs: Pairs<'_>, purpos
 }
 
 /// See [`Store::finish_ingestion`].
-pub(super) fn finish(store: &LsmStore, keyspace: &Arc<Keyspace>) -> Result<()> {
+pub(super) fn finish(store: &DiskStore, keyspace: &Arc<Keyspace>) -> Result<()> {
     let (shared, mut state) = (&store.shared, keyspace.ingestion.lock());
     let Some(ingestion) = state.take() else { return Ok(()) };
     let adopted = ingestion.and_then(|mut ingestion| {

@@ -20,7 +20,6 @@ use bytes::{BufMut, Bytes};
 
 use self::record::Replay;
 pub(super) use self::record::{KeyspaceRecord, KeyspaceState};
-use super::run::TableRun;
 use crate::codec::{self, Reader};
 use crate::encryption::{KeyId, Location};
 use crate::file_system::FileSystem;
@@ -51,8 +50,6 @@ pub(super) struct Manifest {
     copies: Copies,
     /// Whether the list may have earlier records of a dropped keyspace.
     has_dropped: bool,
-    /// Whether programs of data directory format 2 need not read it any more.
-    pub(super) allows_edits: bool,
 }
 
 /// What is known about the two copies.
@@ -88,7 +85,6 @@ impl Manifest {
             records_bytes: 0,
             copies: Copies::Different,
             has_dropped: true,
-            allows_edits: false,
         };
         let copies = manifest.read_copies()?;
         let Some((header, list)) = copies.iter().flatten().max_by_key(|(header, _)| header.commits) else {
@@ -128,7 +124,7 @@ impl Manifest {
             self.records_bytes += record.as_ref().map_or(0, KeyspaceState::size_bytes);
             self.records_bytes -= previous.as_ref().map_or(0, KeyspaceState::size_bytes);
             let previous = previous.map(|state| state.runs).unwrap_or_default();
-            let encoded = record.as_ref().map(|record| self.encode(record, &previous));
+            let encoded = record.as_ref().map(|record| record.encode_edit(&previous));
             put_record(&mut added, name, &encoded.unwrap_or_default());
             self.records.extend(record.map(|record| (name, record)));
         }
@@ -200,17 +196,11 @@ impl Manifest {
         stored
     }
 
-    /// Holes need an edit in any case. Only a cluster that has left the earlier programs behind deletes ranges.
-    fn encode(&self, record: &KeyspaceState, previous: &[TableRun]) -> Vec<u8> {
-        let whole = (!self.allows_edits).then(|| record.encode_whole()).flatten();
-        whole.unwrap_or_else(|| record.encode_edit(previous))
-    }
-
     /// Replaces both copies by the current records. A damaged copy is kept under another name.
     pub(super) fn rewrite(&mut self) -> Result<()> {
         let mut list = Vec::new();
         for (name, record) in &self.records {
-            put_record(&mut list, *name, &self.encode(record, &[]));
+            put_record(&mut list, *name, &record.encode_edit(&[]));
         }
         self.rewritten_with = self.keyring.current_id();
         let list = self.stored(list, 0);

@@ -37,14 +37,14 @@ pub(super) fn add_to(job: &mut Job, spare_bytes: u64, lasting_bytes: u64) -> Res
 
 /// About the size of a table after its conversion. `None` if it needs none.
 fn converted_bytes(table: &Table, name: KeyspaceName) -> Result<Option<u64>> {
-    let Some(wanted) = table.file.compressor_of(name) else { return Ok(None) };
+    let wanted = table.file.compressor_of(name);
     let (index, mut before, mut after) = (table.index(false)?, 0, 0);
     for position in (0..index.len()).step_by(index.len() / SAMPLES + 1) {
         let extent = table.extent(&index, position)?;
         let found = table.file.read_packed(extent)?.compressor();
         if found != wanted {
             let block = table.block(extent, false)?;
-            let converted = Packed::compressed(block.bytes(), Some(wanted));
+            let converted = Packed::compressed(block.bytes(), wanted);
             if converted.compressor() != found {
                 before += u64::from(extent.bytes);
                 after += converted.size_bytes() as u64;

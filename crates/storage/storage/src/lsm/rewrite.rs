@@ -8,12 +8,13 @@ use super::block::{ENCRYPTED, END_BYTES};
 use super::file::{Extent, TableFile};
 use super::job::Job;
 use super::table::Table;
-use super::{LsmStore, commit, label};
+use super::{DiskStore, commit, label};
 use crate::encryption::{KEY_ID_BYTES, KeyId};
 use crate::{FaultKind, Result};
 
-impl LsmStore {
-    pub(crate) fn outdated_bytes(&self) -> Result<u64> {
+impl DiskStore {
+    /// The size of the files of tables that are not under the current data key. The first call reads the end of each.
+    pub fn outdated_bytes(&self) -> Result<u64> {
         let (current, mut bytes) = (self.shared.files.keyring.current_id(), 0);
         for file in self.shared.files.all() {
             if key_of(&file)? != current {
@@ -24,7 +25,8 @@ impl LsmStore {
         Ok(bytes)
     }
 
-    pub(crate) fn rewrite_outdated(&self) -> Result<bool> {
+    /// Rewrites about one full table of such files. Returns whether the whole store is under the current key.
+    pub fn rewrite_outdated(&self) -> Result<bool> {
         let (shared, is_done) = (&self.shared, self.outdated_bytes()? == 0);
         let current = shared.files.keyring.current_id();
         self.rewrite_tables(|table| table.file.key.get() != Some(&current))?;

@@ -14,9 +14,8 @@ fn options(block_bytes: usize, table_bytes: u64) -> StoreOptions {
     StoreOptions { block_bytes, table_bytes, has_threads: false, file_system, ..StoreOptions::default() }
 }
 
-fn open(options: &StoreOptions) -> Result<(LsmStore, Arc<Keyspace>)> {
-    let store = LsmStore::open(Path::new("/"), options.clone())?;
-    store.allow_edits();
+fn open(options: &StoreOptions) -> Result<(DiskStore, Arc<Keyspace>)> {
+    let store = DiskStore::open_files(Path::new("/"), options.clone())?;
     store.create_keyspace(NAME)?;
     store.shared.get(NAME).map(|keyspace| (store, keyspace))
 }
@@ -25,14 +24,14 @@ fn key(number: usize) -> String {
     format!("d{number:06}")
 }
 
-fn flush(store: &LsmStore, numbers: impl IntoIterator<Item = usize>) -> Result<()> {
+fn flush(store: &DiskStore, numbers: impl IntoIterator<Item = usize>) -> Result<()> {
     let mut batch = KvBatch::default();
     numbers.into_iter().for_each(|number| batch.put(key(number), key(number).repeat(30)));
     store.apply(NAME, &batch, store.applied_index(NAME)?.next())?;
     store.flush()
 }
 
-fn has_keys_below(store: &LsmStore, end: usize) -> Result<bool> {
+fn has_keys_below(store: &DiskStore, end: usize) -> Result<bool> {
     let pairs: Vec<_> =
         store.view(NAME)?.scan(KeyRange::prefix("d"), Direction::Reverse).collect::<Result<_>>()?;
     Ok(pairs.into_iter().eq((0..end).rev().map(|number| (key(number).into(), key(number).repeat(30).into()))))
@@ -208,20 +207,16 @@ fn a_compaction_compresses_only_the_blocks_that_it_changes_and_copies_no_damage(
 }
 
 #[test]
-fn prefixes_and_zstd_are_used_only_once_allowed_and_a_salvage_finds_such_blocks_without_their_index()
--> Result<()> {
-    for (is_allowed, compressor, value_bytes, kind) in [
-        (false, Compressor::Zstd, 0, block::LZ4),
-        (true, Compressor::Lz4, 0, block::PREFIXED),
-        (true, Compressor::Zstd, 0, block::PREFIXED_ZSTD),
-        (true, Compressor::Zstd, 100, block::ZSTD),
-        (true, Compressor::None, 0, block::PLAIN),
+fn a_salvage_finds_blocks_of_each_kind_without_their_index() -> Result<()> {
+    for (compressor, value_bytes, kind) in [
+        (Compressor::Lz4, 300, block::LZ4),
+        (Compressor::Lz4, 0, block::PREFIXED),
+        (Compressor::Zstd, 0, block::PREFIXED_ZSTD),
+        (Compressor::Zstd, 100, block::ZSTD),
+        (Compressor::None, 0, block::PLAIN),
     ] {
         let (options, mut batch) = (options(1_024, 1 << 20), KvBatch::default());
         let (store, keyspace) = open(&options)?;
-        if is_allowed {
-            store.allow_prefixes();
-        }
         store.set_compressors(Box::new(move |_| compressor));
         (0..2_000).for_each(|number| batch.put(key(number), vec![7; value_bytes]));
         store.apply(NAME, &batch, LogIndex(1)).and_then(|()| store.flush())?;
@@ -248,7 +243,6 @@ fn a_requested_compaction_converts_each_table_to_the_compressor_once() -> Result
         flush(&open(&options)?.0, 0..1_000)?;
         for compressor in [Compressor::Zstd, Compressor::None, Compressor::Zstd, Compressor::Lz4] {
             let (store, keyspace) = open(&options)?;
-            store.allow_prefixes();
             store.set_compressors(Box::new(move |_| compressor));
             let compact = || {
                 store.compact(NAME, Box::new(|outcome| assert_eq!(outcome, Ok(()))));
@@ -324,7 +318,7 @@ fn hot_data_evicts_no_filter_or_index_and_the_cache_keeps_its_size() -> Result<(
 }
 
 /// Writes values of this size to a run of their own.
-fn flush_large(store: &LsmStore, numbers: &[usize], bytes: usize, byte: u8) -> Result<()> {
+fn flush_large(store: &DiskStore, numbers: &[usize], bytes: usize, byte: u8) -> Result<()> {
     let mut batch = KvBatch::default();
     numbers.iter().for_each(|number| batch.put(key(*number), vec![byte; bytes]));
     store.apply(NAME, &batch, store.applied_index(NAME)?.next())?;

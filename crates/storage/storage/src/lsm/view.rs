@@ -101,7 +101,7 @@ impl View for LsmView {
         let merge = Merge::new(&version.memtables, &version.layers, *sequence, false);
         // Without a table, the receiver applies the keyspace's compressor.
         let compressor =
-            version.layers.first().and_then(|run| run.table(0)?.file.compressor_of(keyspace.name));
+            version.layers.first().and_then(|run| Some(run.table(0)?.file.compressor_of(keyspace.name)));
         let blocks = export::merged(merge, start, block_bytes, compressor.unwrap_or_default());
         // The view keeps its versions in the memtables.
         let view = Arc::new(LsmView { keyspace, current: self.current.clone() });

@@ -36,8 +36,8 @@ pub(super) struct FileWriter {
     file: Box<dyn OpenFile>,
     /// That of the whole file, even if another one becomes current meanwhile.
     key: Option<Key>,
-    /// That of the current table. See [`Packed::compressed`].
-    compressor: Option<Compressor>,
+    /// That of the current table.
+    compressor: Compressor,
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
@@ -82,7 +82,7 @@ impl FileWriter {
             table_file,
             file: io("creating", &path, file)?,
             key,
-            compressor: None,
+            compressor: Compressor::default(),
             buffer: Vec::new(),
             written: 0,
             syncs_in_steps: false,
@@ -102,20 +102,16 @@ impl FileWriter {
 
     /// A block of another table, which is compressed again only if that table has another compressor.
     pub(super) fn converted<'p>(&self, block: &'p Block, packed: Packed<'p>) -> Packed<'p> {
-        match packed.compressor() == self.compressor.unwrap_or_default() {
+        match packed.compressor() == self.compressor {
             true => packed,
             false => Packed::compressed(block.bytes(), self.compressor),
         }
     }
 
-    /// The same for a block of another node. That node may know the keyspace's compressor before this one, so a block is converted to the
-    /// default only if this directory's format lacks its kind.
+    /// The same for a block of another node. That node may know the keyspace's compressor before this one, so a block is never converted
+    /// to the default.
     pub(super) fn imported<'p>(&self, block: &'p Block, packed: Packed<'p>) -> Packed<'p> {
-        match self.compressor {
-            None if packed.needs_format_5() => Packed::compressed(block.bytes(), None),
-            Some(wanted) if wanted != Compressor::default() => self.converted(block, packed),
-            _ => packed,
-        }
+        if self.compressor == Compressor::default() { packed } else { self.converted(block, packed) }
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -125,7 +125,7 @@ fn only_an_end_beyond_the_durable_point_is_a_torn_write_and_it_is_kept() {
 }
 
 #[test]
-fn a_log_of_format_1_gets_no_record_and_still_refuses_a_damaged_magic() {
+fn a_log_of_format_1_has_no_record_and_still_refuses_a_damaged_magic() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     drop(aged_log(directory.path(), false));
     assert!(!directory.path().join("durable.1").exists());

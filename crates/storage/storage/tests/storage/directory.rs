@@ -49,7 +49,7 @@ fn a_newer_or_a_damaged_directory_is_refused_with_a_sentence() {
     let file = parent.path().join("identity.json");
     let text = std::fs::read_to_string(&file).expect("written");
 
-    let newer = text.replace("\"format_version\": 3", "\"format_version\": 7");
+    let newer = text.replace("\"format_version\": 5", "\"format_version\": 7");
     std::fs::write(&file, newer.replace("\"checksum\": \"", "\"checksum\": \"new")).expect("writable");
     let fault = DataDirectory::open(parent.path()).err().expect("too new");
     assert!(fault.message.contains("has format version 7, written by a newer psdb"), "{fault}");

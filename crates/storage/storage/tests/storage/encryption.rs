@@ -6,8 +6,8 @@ use base::{LogIndex, ReplicaId, SpillArea};
 use bytes::Bytes;
 use storage::derived::DerivedFolder;
 use storage::{
-    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Format, Identity, LogEntry, LogOptions, MasterKey,
-    RaftLog, ReplicaWrites, Store, StoreOptions, TemporaryFiles,
+    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogEntry, LogOptions, MasterKey, RaftLog,
+    ReplicaWrites, Store, StoreOptions, TemporaryFiles,
 };
 
 use crate::support::{
@@ -267,7 +267,7 @@ fn an_earlier_keyring_is_no_damage_even_if_the_certificate_is_lost() -> storage:
 }
 
 #[test]
-fn the_format_records_encryption_and_shared_prefixes_in_either_order() -> storage::Result<()> {
+fn the_format_records_encryption_from_the_first_start_with_a_key() -> storage::Result<()> {
     for (masters, format) in [(&[][..], 5), (&[1], 6)] {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path();
@@ -276,10 +276,9 @@ fn the_format_records_encryption_and_shared_prefixes_in_either_order() -> storag
                 .expect("written")
                 .contains(&format!("\"format_version\": {format}"))
         };
-        open(path, masters)?.raise_format(Format::PREFIXES)?;
-        open(path, masters)?.raise_format(Format::EDITS)?;
+        open(path, masters)?;
         assert!(has_format(format));
-        open(path, &[1])?.raise_format(Format::PREFIXES)?;
+        open(path, &[1])?;
         assert!(has_format(6));
         (1..=2)
             .for_each(|copy| std::fs::remove_file(path.join(format!("saved/keys.{copy}"))).expect("removed"));

@@ -7,12 +7,10 @@ use std::sync::Arc;
 use base::LogIndex;
 use storage::file_system::FileSystem;
 use storage::memory::{Accident, MemoryDisk, MemoryFileSystem};
-use storage::{
-    DiskStore, FaultKind, Keyring, KvBatch, KvOp, MigrationLimits, Purpose, Result, Store, StoreOptions,
-};
+use storage::{DiskStore, FaultKind, Keyring, KvBatch, KvOp, Purpose, Result, Store, StoreOptions};
 
 use crate::lsm::{Map, read_all};
-use crate::support::{AnyStore, chooser, keyspace, put, small_store};
+use crate::support::{chooser, keyspace, put, small_store};
 
 fn open(system: &MemoryFileSystem, keyring: &Keyring) -> Result<DiskStore> {
     let (file_system, keyring) = (Arc::new(system.clone()), keyring.clone());
@@ -108,16 +106,4 @@ fn a_wrong_batch_or_a_used_keyspace_ends_only_the_ingestion() -> Result<()> {
         assert_eq!(store.view(name)?.get(b"m")?, None);
     }
     install(&store, &pairs(10))
-}
-
-#[test]
-fn an_ingestion_outlasts_the_migration_from_format_1() -> Result<()> {
-    let AnyStore::Engine(_folder, Some(store)) = AnyStore::fjall() else { panic!("it is on disk") };
-    store.create_keyspace(keyspace(1))?;
-    store.ingest(keyspace(1), &put("a", "1"), Purpose::Background)?;
-    store.migrate(&MigrationLimits { reserve_bytes: 0, stop: &false.into() }, || Ok(()))?;
-    store.ingest(keyspace(1), &put("b", "2"), Purpose::Background)?;
-    store.finish_ingestion(keyspace(1))?;
-    assert_eq!(read_all(&*store, 1)?.len(), 2);
-    Ok(())
 }

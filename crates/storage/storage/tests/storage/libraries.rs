@@ -1,133 +1,17 @@
-//! Faults of `fjall`, `lsm-tree` and `raft-engine` that this crate works around. Each test uses a library alone, and shows
+//! Faults of `raft-engine` that this crate works around. Each test uses the library alone, and shows
 //! the fault. If one fails after an update of the library, its workaround must be reviewed, and may have become needless.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
-use fjall::{Database, KeyspaceCreateOptions};
 use parking_lot::Mutex;
 use raft::eraftpb::Entry;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Permission};
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 
 use crate::damaged_log::{IDLE, aged_log};
-use crate::support::{contents_of, data_of, flip_bit};
-
-/// The name of a tree as the first version of the store has it.
-fn tree(store: &Path, number: u64) -> (Database, fjall::Keyspace) {
-    let database = Database::builder(store.join("fjall")).open().expect("it opens");
-    let tree =
-        database.keyspace(&format!("s1-r{number}-g1"), KeyspaceCreateOptions::default).expect("a tree");
-    (database, tree)
-}
-
-/// A store whose journal has two values of a key. Returns the bit that makes the first one the newer.
-pub(crate) fn journal_with_two_versions(store: &Path) -> (PathBuf, u64, u64) {
-    let (database, tree) = tree(store, 1);
-    ["old", "new"].iter().for_each(|value| tree.insert("key", *value).expect("written"));
-    drop((tree, database));
-    // After the tag and the number of items of the first batch, the second byte of its sequence number.
-    (store.join("fjall/0.jnl"), 6, 0)
-}
-
-/// A store with one table. Returns the place in its list of tables that has the number of levels.
-pub(crate) fn list_of_tables(store: &Path) -> (PathBuf, u64) {
-    let (database, tree) = tree(store, 1);
-    tree.insert("key", "value").and_then(|()| tree.rotate_memtable_and_wait()).expect("written");
-    tree.major_compact().expect("compacted");
-    drop((tree, database));
-    let folder = store.join("fjall/keyspaces/1");
-    let current = std::fs::read(folder.join("current")).expect("readable");
-    let list = folder.join(format!("v{}", u64::from_le_bytes(*current.first_chunk().expect("a number"))));
-    // Seven levels, and the last one has one run of one table.
-    let pattern = [7, 0, 0, 0, 0, 0, 0, 1, 1, 0, 0, 0];
-    let levels =
-        data_of(&list).expect("readable").windows(12).position(|bytes| bytes == pattern).expect("levels");
-    (list, levels as u64)
-}
-
-/// A store of trees that each have a table in level 0, and newer changes in the journal. Creating that many trees with `fjall`
-/// takes a minute, so they are copies of one.
-pub(crate) fn crowd(store: &Path, trees: u64) {
-    use fjall::AbstractTree;
-    let (database, first) = tree(store, 1);
-    ["gone", "table"].iter().for_each(|key| first.insert(*key, "old").expect("written"));
-    first.tree.rotate_memtable();
-    first.tree.flush(&first.tree.get_flush_lock(), 0).expect("flushed");
-    drop((first, database));
-    let folder = |id: u64| store.join(format!("fjall/keyspaces/{id}"));
-    let list =
-        lsm_tree::Config::new(folder(0), Default::default(), Default::default()).open().expect("it opens");
-    let items = list.iter(u64::MAX, None).map(|item| lsm_tree::Guard::into_inner(item).expect("readable"));
-    let settings: Vec<_> = items.filter(|(key, _)| key[0] == b'c').collect();
-    let mut journal = Vec::new();
-    for id in 1..=trees {
-        if id > 1 {
-            crate::support::copy_directory(&folder(1), &folder(id));
-            list.insert([&b"n"[..], &id.to_be_bytes()].concat(), format!("s1-r{id}-g1"), 100);
-            for (key, value) in &settings {
-                list.insert([&b"c"[..], &id.to_be_bytes(), &key[9..]].concat(), value.clone(), 100);
-            }
-        }
-        let item = |kind: u8, key: &str, value: &str| {
-            let length = (value.len() as u32).to_le_bytes();
-            let lengths = [&(key.len() as u16).to_le_bytes()[..], &length, &length].concat();
-            [&[2, kind, 0][..], &id.to_le_bytes(), &lengths, key.as_bytes(), value.as_bytes()].concat()
-        };
-        let items =
-            [item(0, "journal", &id.to_string()), item(0, "table", "new"), item(1, "gone", "")].concat();
-        let checksum = xxhash_rust::xxh3::xxh3_64(&items).to_le_bytes();
-        journal.extend(
-            [&[1, 3, 0, 0, 0][..], &(200 + id).to_le_bytes(), &items, &[3], &checksum, b"FJL\x03"].concat(),
-        );
-    }
-    list.rotate_memtable();
-    list.flush(&list.get_flush_lock(), 0).expect("flushed");
-    std::fs::write(store.join("fjall/0.jnl"), journal).expect("written");
-}
-
-#[test]
-fn fjall_never_opens_more_than_1000_trees_that_need_work() {
-    let open = |path: &Path| Database::builder(path.join("fjall")).worker_threads_unchecked(0).open().is_ok();
-    let [enough, too_many] = [1_000, 1_001].map(|trees| {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        crowd(directory.path(), trees);
-        directory
-    });
-    let path = too_many.path().to_owned();
-    let blocked = std::thread::spawn(move || open(&path));
-    // Twice as much work ends meanwhile.
-    assert!(open(enough.path()) && open(enough.path()));
-    assert!(!blocked.is_finished());
-}
-
-#[test]
-fn fjall_replays_a_batch_under_a_damaged_sequence_number() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let (file, offset, bit) = journal_with_two_versions(directory.path());
-    flip_bit(&file, offset, bit);
-    let (_database, tree) = tree(directory.path(), 1);
-    assert_eq!(tree.get("key").expect("no error").as_deref(), Some(&b"old"[..]));
-}
-
-#[test]
-fn lsm_tree_removes_an_intact_table_if_its_list_is_damaged() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let (file, offset) = list_of_tables(directory.path());
-    flip_bit(&file, offset, 0);
-    let _ = Database::builder(directory.path().join("fjall")).open();
-    assert!(contents_of(&directory.path().join("fjall/keyspaces/1/tables")).is_empty());
-}
-
-#[test]
-fn fjall_removes_a_tree_that_has_lost_one_small_file() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    list_of_tables(directory.path());
-    std::fs::remove_file(directory.path().join("fjall/keyspaces/1/current")).expect("removed");
-    Database::builder(directory.path().join("fjall")).open().expect("no error");
-    assert!(!directory.path().join("fjall/keyspaces/1").exists());
-}
+use crate::support::flip_bit;
 
 fn config(path: &Path) -> Config {
     let (target_file_size, purge_threshold) = (ReadableSize(4 << 10), ReadableSize(16 << 10));

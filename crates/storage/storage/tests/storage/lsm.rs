@@ -183,7 +183,6 @@ fn reads_agree_with_a_model_while_flushes_and_compactions_run() {
                     compactions += store.statistics().compactions;
                     drop(store);
                     store = open(directory.path());
-                    store.allow_prefixes();
                 }
                 26 => store.compact(keyspace(number), Box::new(|outcome| assert_eq!(outcome, Ok(())))),
                 _ => {}

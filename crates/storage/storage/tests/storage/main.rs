@@ -3,7 +3,6 @@
 
 mod compactions;
 mod crash_log;
-mod crash_store;
 mod damaged_log;
 mod directory;
 mod encryption;
@@ -12,10 +11,8 @@ mod faulty_files;
 mod full_log;
 mod group_commit;
 mod ingestion;
-mod keyspaces;
 mod libraries;
 mod lsm;
-mod migration;
 mod model;
 mod power_loss;
 mod salvage;

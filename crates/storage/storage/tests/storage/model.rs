@@ -177,9 +177,4 @@ proptest! {
     fn the_store_on_disk_agrees_with_ordered_maps(steps in proptest::collection::vec(step(), 1..60)) {
         check(AnyStore::engine(), steps);
     }
-
-    #[test]
-    fn the_store_of_format_1_agrees_with_ordered_maps(steps in proptest::collection::vec(step(), 1..60)) {
-        check(AnyStore::fjall(), steps);
-    }
 }

@@ -25,8 +25,7 @@ fn keyrings() -> [Keyring; 2] {
 
 fn salvage(path: &Path, keyring: &Keyring) -> SalvagedStore {
     let before = contents_of(path);
-    let store =
-        DiskStore::salvage(path, &options(keyring)).expect("it opens").expect("it has the newer engine");
+    let store = DiskStore::salvage(path, &options(keyring)).expect("it opens");
     assert!(contents_of(path) == before, "a file was changed");
     store
 }

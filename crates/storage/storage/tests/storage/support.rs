@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term};
 use bytes::Bytes;
 use storage::{
-    DiskStore, EngineRaftLog, FjallOptions, KeyspaceName, KvBatch, LogBatch, LogEntry, LogOptions,
-    MemoryDisk, RaftLog, ReplicaLogState, ReplicaWrites, Store, StoreOptions,
+    DiskStore, EngineRaftLog, KeyspaceName, KvBatch, LogBatch, LogEntry, LogOptions, MemoryDisk, RaftLog,
+    ReplicaLogState, ReplicaWrites, Store, StoreOptions,
 };
 
 /// The keyspace of replica `number`.
@@ -71,17 +71,6 @@ pub(crate) fn small_store() -> StoreOptions {
     }
 }
 
-/// The same for a store of format 1, which does nothing in the background.
-pub(crate) fn small_fjall() -> FjallOptions {
-    FjallOptions {
-        store: small_store(),
-        persist_interval_ms: 60_000,
-        journals_max: 3,
-        worker_threads: 1,
-        trees_ready: 0,
-    }
-}
-
 /// Log settings with which a small test reaches the limits of a large log.
 pub(crate) fn small_log() -> LogOptions {
     LogOptions { purge_threshold_bytes: 256 << 10, file_bytes: 64 << 10, ..LogOptions::default() }
@@ -106,17 +95,7 @@ impl AnyStore {
     }
 
     pub(crate) fn engine() -> AnyStore {
-        AnyStore::open(tempfile::tempdir().expect("a temporary directory"))
-    }
-
-    /// A store of format 1.
-    pub(crate) fn fjall() -> AnyStore {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        drop(storage::FjallStore::open(directory.path(), small_fjall()).expect("an empty directory"));
-        AnyStore::open(directory)
-    }
-
-    fn open(directory: tempfile::TempDir) -> AnyStore {
         let store = DiskStore::open(directory.path(), small_store()).expect("an intact store");
         AnyStore::Engine(directory, Some(Box::new(store)))
     }
@@ -227,8 +206,8 @@ fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The contents of a file up to the first hole: journals are created much larger than their data.
-pub(crate) fn data_of(path: &Path) -> std::io::Result<Vec<u8>> {
+/// The contents of a file up to the first hole: files of the Raft log may be much larger than their data.
+fn data_of(path: &Path) -> std::io::Result<Vec<u8>> {
     let file = std::fs::File::open(path)?;
     let length = file.metadata()?.len();
     let hole = rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0)).unwrap_or(length);

@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::LogIndex;
-use storage::{
-    Direction, DiskStore, FjallStore, KEY_BYTES_MAX, KeyRange, KeyspaceName, KvBatch, Store, StoreOptions,
-    View,
-};
+use storage::{Direction, DiskStore, KEY_BYTES_MAX, KeyRange, KvBatch, Store, StoreOptions, View};
 
-use crate::support::{AnyStore, keyspace, put, small_fjall};
+use crate::support::{AnyStore, keyspace, put};
 
 /// Keys that every batch sets to the same value.
 const KEYS: u64 = 200;
@@ -36,14 +33,8 @@ impl Drop for SetOnDrop<'_> {
 
 #[test]
 fn no_view_contains_a_partial_batch_while_tables_are_written() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let store = FjallStore::open(directory.path(), small_fjall()).expect("a store");
-    check_whole_batches(&store, |name| store.write_tables(name));
-    let store = AnyStore::engine();
-    check_whole_batches(store.get(), |_| store.get().flush());
-}
-
-fn check_whole_batches(store: &dyn Store, write_tables: impl Fn(KeyspaceName) -> storage::Result<()> + Sync) {
+    let engine = AnyStore::engine();
+    let store = engine.get();
     let (watched, other) = (keyspace(1), keyspace(2));
     store.create_keyspace(watched).expect("created");
     store.create_keyspace(other).expect("created");
@@ -63,7 +54,7 @@ fn check_whole_batches(store: &dyn Store, write_tables: impl Fn(KeyspaceName) ->
             while !done.load(Ordering::Acquire) {
                 index += 1;
                 store.apply(other, &put("key", "value"), LogIndex(index)).expect("applied");
-                write_tables(other).expect("tables");
+                store.flush().expect("tables");
             }
         });
         while !done.load(Ordering::Acquire) {
@@ -82,11 +73,8 @@ fn check_whole_batches(store: &dyn Store, write_tables: impl Fn(KeyspaceName) ->
 
 #[test]
 fn a_search_may_be_for_more_bytes_than_a_key_can_have() {
-    check_long_searches(AnyStore::engine().get());
-    check_long_searches(AnyStore::fjall().get());
-}
-
-fn check_long_searches(store: &dyn Store) {
+    let engine = AnyStore::engine();
+    let store = engine.get();
     let text = |last: &str, length: usize| format!("{}{last}", "k".repeat(length - last.len()));
     let keys = [text("a", KEY_BYTES_MAX), text("b", KEY_BYTES_MAX), "m".to_owned()];
     store.create_keyspace(keyspace(1)).expect("created");

@@ -64,7 +64,6 @@ fn open_with_reserve(reserve_bytes: u64) -> (DiskStore, Arc<Disk>) {
         ..small_store()
     };
     let store = DiskStore::open(Path::new(FOLDER), options).expect("it opens");
-    store.allow_edits();
     store.create_keyspace(keyspace(0)).expect("created");
     (store, disk)
 }
@@ -364,7 +363,6 @@ fn a_conversion_ends_or_says_why_not_and_leaves_the_reserve() {
             settle(&store);
             outcome.try_recv().expect("an answer").map_err(|fault| fault.kind)
         };
-        store.allow_prefixes();
         apply(
             &store,
             Vec::from_iter(

@@ -9,8 +9,8 @@ use base::{Generation, ReplicaId, ShardId};
 use super::*;
 use crate::files::PRIVATE_FILE;
 use crate::kv::key_after;
-use crate::lsm::LsmStore;
-use crate::lsm::block::{self, BlockAddress, COMPRESSED_BYTES, LZ4, PLAIN, PREFIXED_ZSTD, ZSTD};
+use crate::lsm::DiskStore;
+use crate::lsm::block::{self, BlockAddress, COMPRESSED_BYTES, PLAIN, PREFIXED_ZSTD, ZSTD};
 use crate::lsm::file::FileNumber;
 use crate::memory_file_system::MemoryFileSystem;
 use crate::{Keyring, KeyspaceName, KvBatch, Purpose, Store, StoreOptions};
@@ -19,8 +19,8 @@ const NAME: KeyspaceName =
     KeyspaceName { shard: ShardId(2), replica: ReplicaId(2), generation: Generation(1) };
 const BLOCK_BYTES: usize = 1024;
 
-/// An encrypted store with its own keys. Without a compressor, it has a format before 5.
-fn store(compressor: Option<Compressor>) -> Result<LsmStore> {
+/// An encrypted store with its own keys.
+fn store(compressor: Compressor) -> Result<DiskStore> {
     let options = StoreOptions {
         block_bytes: BLOCK_BYTES,
         table_bytes: 8 << 10,
@@ -29,24 +29,20 @@ fn store(compressor: Option<Compressor>) -> Result<LsmStore> {
         keyring: Keyring::generate(false),
         ..StoreOptions::default()
     };
-    let store = LsmStore::open(Path::new("/"), options)?;
-    store.allow_edits();
-    if let Some(compressor) = compressor {
-        store.allow_prefixes();
-        *store.shared.files.compressors.lock() = Box::new(move |_| compressor);
-    }
+    let store = DiskStore::open(Path::new("/"), options)?;
+    store.set_compressors(Box::new(move |_| compressor));
     store.create_keyspace(NAME)?;
     Ok(store)
 }
 
-fn write(store: &LsmStore, change: impl FnOnce(&mut KvBatch)) -> Result<()> {
+fn write(store: &DiskStore, change: impl FnOnce(&mut KvBatch)) -> Result<()> {
     let mut batch = KvBatch::default();
     change(&mut batch);
     store.apply(NAME, &batch, store.applied_index(NAME)?.next())
 }
 
-fn loaded(compressor: Compressor) -> Result<LsmStore> {
-    let store = store(Some(compressor))?;
+fn loaded(compressor: Compressor) -> Result<DiskStore> {
+    let store = store(compressor)?;
     for number in 0..1_000 {
         write(&store, |batch| batch.put(format!("d{number:03}"), format!("{number:0150}")))?;
         write(&store, |batch| batch.put(format!("i{number:020}"), "entry"))?;
@@ -54,12 +50,12 @@ fn loaded(compressor: Compressor) -> Result<LsmStore> {
     store.flush().map(|()| store)
 }
 
-fn blocks(store: &LsmStore, start: &Bytes) -> Result<Vec<ExportedBlock>> {
+fn blocks(store: &DiskStore, start: &Bytes) -> Result<Vec<ExportedBlock>> {
     export(&*store.view(NAME)?, start, BLOCK_BYTES).collect()
 }
 
 /// Also checks that a scan which reads ahead finds the same.
-fn pairs(store: &LsmStore) -> Result<Vec<(Bytes, Bytes)>> {
+fn pairs(store: &DiskStore) -> Result<Vec<(Bytes, Bytes)>> {
     let (view, all) = (store.view(NAME)?, KeyRange::prefix(""));
     // The copies free each buffer for a later block.
     let copy = |(key, value): (Bytes, Bytes)| (key.to_vec().into(), value.to_vec().into());
@@ -70,8 +66,8 @@ fn pairs(store: &LsmStore) -> Result<Vec<(Bytes, Bytes)>> {
 
 fn copy<'b>(
     blocks: impl IntoIterator<Item = &'b ExportedBlock>,
-    compressor: Option<Compressor>,
-) -> Result<LsmStore> {
+    compressor: Compressor,
+) -> Result<DiskStore> {
     let store = store(compressor)?;
     let mut earlier = None;
     for block in blocks {
@@ -84,7 +80,7 @@ fn copy<'b>(
     Ok(store)
 }
 
-fn stored_kinds(store: &LsmStore) -> Result<BTreeSet<u8>> {
+fn stored_kinds(store: &DiskStore) -> Result<BTreeSet<u8>> {
     let mut kinds = BTreeSet::new();
     for run in &store.shared.get(NAME)?.version().runs {
         for table in run.tables() {
@@ -99,21 +95,16 @@ fn stored_kinds(store: &LsmStore) -> Result<BTreeSet<u8>> {
 }
 
 #[test]
-fn blocks_are_compressed_again_only_for_a_directory_that_cannot_have_their_kind() -> Result<()> {
+fn blocks_are_not_compressed_again_for_a_keyspace_with_the_default_compressor() -> Result<()> {
     let source = loaded(Compressor::Zstd)?;
     write(&source, |batch| batch.put("d500", "new"))?;
     COMPRESSED_BYTES.set(0);
     let blocks = blocks(&source, &Bytes::new())?;
-    let (moved, compressed_bytes) = (copy(&blocks, Some(Compressor::Lz4))?, COMPRESSED_BYTES.get());
+    let (moved, compressed_bytes) = (copy(&blocks, Compressor::Lz4)?, COMPRESSED_BYTES.get());
     assert!(compressed_bytes < 2 * BLOCK_BYTES, "{compressed_bytes}");
     assert_eq!(stored_kinds(&moved)?, [ZSTD, PREFIXED_ZSTD].into());
-    let older = copy(&blocks, None)?;
-    assert_eq!(stored_kinds(&older)?, [LZ4].into());
     for (key, value) in pairs(&source)? {
-        assert_eq!(
-            [moved.view(NAME)?.get(&key)?, older.view(NAME)?.get(&key)?],
-            [Some(value.clone()), Some(value)]
-        );
+        assert_eq!(moved.view(NAME)?.get(&key)?, Some(value));
     }
     Ok(())
 }
@@ -133,10 +124,7 @@ fn only_live_values_travel_wherever_an_export_is_resumed() -> Result<()> {
     let (all, expected) = (blocks(&source, &Bytes::new())?, pairs(&source)?);
     for sent in (0..all.len()).rev().step_by(13) {
         let rest = blocks(&source, &key_after(&all[sent].bound))?;
-        assert!(
-            pairs(&copy(all[..=sent].iter().chain(&rest), Some(Compressor::Lz4))?)? == expected,
-            "{sent}"
-        );
+        assert!(pairs(&copy(all[..=sent].iter().chain(&rest), Compressor::Lz4)?)? == expected, "{sent}");
     }
     Ok(())
 }
@@ -180,7 +168,7 @@ fn foreign_bytes_cause_no_panic_and_bring_no_tombstone() -> Result<()> {
 #[test]
 fn a_block_without_encryption_is_exported_only_if_it_is_intact_and_allowed() {
     let (place, packed) =
-        (BlockAddress { file: FileNumber(7), offset: 9 }, || Packed::compressed(&[7; 200], None));
+        (BlockAddress { file: FileNumber(7), offset: 9 }, || Packed::compressed(&[7; 200], Compressor::Lz4));
     let (body, end) = block::store(packed(), place, None);
     let intact = [&body[..], &end].concat();
     let check = |stored: Vec<u8>| block::check_exported(stored.into(), place, &Keyring::default());
@@ -203,7 +191,7 @@ fn keys_must_ascend_within_and_between_blocks_and_must_not_be_reserved() {
             }
             builder.finish(|plain| Packed::plain(plain).into_exported())
         });
-        let store = store(None).expect("it opens");
+        let store = store(Compressor::Lz4).expect("it opens");
         blocks.into_iter().all(|block| {
             import(block).and_then(|block| store.ingest_block(NAME, &block, Purpose::Background)).is_ok()
         })

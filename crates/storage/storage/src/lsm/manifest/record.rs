@@ -1,7 +1,7 @@
 //! The record of a keyspace in the manifest, in both of its forms (`docs/internals/formats/STORE.md`).
 //!
-//! A whole record lists every table. An edit lists only new tables, and refers to the others by their positions in the keyspace's
-//! previous record. So a commit writes in proportion to what it has changed.
+//! An edit lists only new tables, and refers to the others by their positions in the keyspace's previous record. So a commit writes in
+//! proportion to what it has changed. A whole record lists every table. Only earlier releases wrote whole records.
 //!
 //! Invariant: a decoded record is safe to use. The parts of each table are in order, and so are the tables of each run.
 
@@ -65,17 +65,6 @@ impl KeyspaceState {
         let groups = self.runs.iter().flat_map(TableRun::groups);
         TABLE_BYTES
             + groups.map(|group| TABLE_BYTES * group.tables.len() as u64 + group.bounds_bytes).sum::<u64>()
-    }
-
-    /// The form that data directory format 2 has. `None` if a table has holes.
-    pub(super) fn encode_whole(&self) -> Option<Vec<u8>> {
-        let mut out = Vec::new();
-        out.put_u64_le(self.applied.get());
-        for run in &self.runs {
-            out.put_u64_le(run.len() as u64);
-            run.tables().for_each(|table| put_table(&mut out, &table.facts));
-        }
-        self.runs.iter().flat_map(TableRun::groups).all(|group| !group.has_holes).then_some(out)
     }
 
     pub(super) fn encode_edit(&self, previous: &[TableRun]) -> Vec<u8> {

@@ -195,12 +195,6 @@ impl<'a> Node<'a> {
             ..LogOptions::default()
         };
         let store = DiskStore::open(&folder.join("store"), options)?;
-        if choose(4) > 0 {
-            store.allow_edits();
-        }
-        if choose(2) > 0 {
-            store.allow_prefixes();
-        }
         let files =
             LogFiles::new(system, &folder.join("raft")).map_err(|error| Fault::io(error.to_string()))?;
         let log = EngineRaftLog::open_with_file_system(&folder.join("raft"), &log_options, files)?;
