@@ -70,6 +70,15 @@ fn every_package_is_named_after_its_folder_and_embeds_only_its_own_files() {
 }
 
 #[test]
+fn only_the_conversion_uses_the_library_of_the_first_store() {
+    let uses = |member: &String| {
+        let manifest = std::fs::read_to_string(root().join(member).join("Cargo.toml"));
+        manifest.expect("a readable manifest").contains("lsm-tree")
+    };
+    assert_eq!(Vec::from_iter(members().into_iter().filter(uses)), ["crates/storage/conversion"]);
+}
+
+#[test]
 fn a_packaged_build_has_overflow_checks() {
     let manifest = table(&root().join("Cargo.toml"));
     assert_eq!(

@@ -4,9 +4,10 @@
 //! if this test fails, a format on disk has changed in a way that locks users out of their data. The keys and the password
 //! in them belong to no real cluster.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::versions::SUPPORTED;
@@ -15,6 +16,7 @@ use client::{Client, ConnectionString};
 use flate2::read::GzDecoder;
 
 use crate::process::{NodeFiles, NodeProcess};
+use crate::recover::recover;
 
 fn documents<'d>(document: &'d Document, field: &str) -> impl Iterator<Item = &'d Document> {
     document.get_array(field).expect("a list").iter().filter_map(Bson::as_document)
@@ -55,17 +57,26 @@ async fn await_buckets(client: &Client) {
     }
 }
 
-async fn check(name: &str) {
+fn recording(name: &str) -> Document {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/directories/{name}.bson.gz"));
     let compressed = File::open(path).expect("every version has a recorded directory");
-    let recorded = Document::from_reader(GzDecoder::new(compressed)).expect("a document");
+    Document::from_reader(GzDecoder::new(compressed)).expect("a document")
+}
+
+/// The contents of a file, or of all files below a folder.
+fn contents(path: PathBuf) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(&path) {
+        Ok(items) => items.flat_map(|item| contents(item.expect("listed").path())).collect(),
+        Err(_) => [(path.clone(), fs::read(path).expect("a file"))].into(),
+    }
+}
+
+async fn check(name: &str) {
+    let recorded = recording(name);
     let files = unpack(&recorded);
     let node = NodeProcess::start_in(&files, &[]);
     await_buckets(&check_reads(&node, &recorded, name).await).await;
-    // The cluster's version rises at once, so the store is migrated.
-    while files.data().join("store/fjall").exists() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    assert!(!files.data().join("store/fjall").exists(), "{name} was not converted");
     let node = NodeProcess::start_in(&node.kill(), &[]);
     let client = check_reads(&node, &recorded, name).await;
     let run = async |command| client.run_command("shop", command).await.expect("the command succeeds");
@@ -85,5 +96,26 @@ async fn a_directory_from_before_cluster_versions_is_opened() {
 async fn a_directory_of_every_cluster_version_is_opened() {
     for version in SUPPORTED.iter() {
         check(&format!("v{version}")).await;
+    }
+}
+
+/// The first release, and the last cluster versions with the formats 1, 2 and 3.
+#[tokio::test]
+async fn an_earlier_directory_is_read_and_recovered_without_a_conversion() {
+    for name in ["unversioned", "v3", "v10", "v21"] {
+        let mut recorded = recording(name);
+        // Only the first read, which returns all orders.
+        recorded.get_array_mut("reads").expect("a list").truncate(1);
+        let files = unpack(&recorded);
+        let stored = || ["store", "raft", "identity.json"].map(|part| contents(files.data().join(part)));
+        let (before, reader) = (stored(), NodeProcess::start_in(&files, &["--read-only"]));
+        check_reads(&reader, &recorded, name).await;
+        reader.stop();
+        let preview = recover(&files, &[]);
+        assert!(preview.stderr.contains("--yes"), "{name}: {}", preview.stderr);
+        assert!(stored() == before, "{name}: a file was changed");
+        let done = recover(&files, &["--yes"]);
+        assert_eq!(done.code, 0, "{name}: {}", done.stderr);
+        check_reads(&NodeProcess::start_in(&files, &[]), &recorded, name).await;
     }
 }
