@@ -10,7 +10,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base::versions::SUPPORTED;
+use base::versions::{ClusterVersion, SUPPORTED, Versions};
 use bson::{Bson, Document, doc};
 use client::{Client, ConnectionString};
 use flate2::read::GzDecoder;
@@ -94,7 +94,7 @@ async fn a_directory_from_before_cluster_versions_is_opened() {
 
 #[tokio::test]
 async fn a_directory_of_every_cluster_version_is_opened() {
-    for version in SUPPORTED.iter() {
+    for version in (Versions { min: ClusterVersion::FIRST, ..SUPPORTED }).iter() {
         check(&format!("v{version}")).await;
     }
 }

@@ -135,7 +135,7 @@ impl Repair {
                 continue;
             }
             let others = placement.map(|placement| self.other_nodes(placement)).unwrap_or_default();
-            let prospect = prospect(damage, &others, catalog.cluster().version, &answers);
+            let prospect = prospect(damage, &others, &answers);
             if let Some(patience) = prospect.patience(is_current) {
                 let known = before.get(&replica).filter(|(known, _)| *known == patience);
                 let since = known.map_or(now, |(_, since)| *since);
@@ -175,8 +175,8 @@ impl Repair {
         let has_majority = |shard: ShardId| {
             let Some(placement) = catalog.kept(shard) else { return true };
             if let Some(damage) = damaged.iter().find(|damage| damage.name.shard == shard) {
-                let (others, version) = (self.other_nodes(placement), catalog.cluster().version);
-                return matches!(prospect(damage, &others, version, answers), Prospect::Led(_));
+                let others = self.other_nodes(placement);
+                return matches!(prospect(damage, &others, answers), Prospect::Led(_));
             }
             let known = host.shard(shard).map(|replica| Quorum::of(&replica.membership()));
             known.unwrap_or_else(|| Quorum::of_placed(placement)).is_met(is_up)

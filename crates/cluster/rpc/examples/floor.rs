@@ -100,6 +100,7 @@ impl Service for Echo {
                 name: "floor".to_owned(),
                 version: "0".to_owned(),
                 empty: true,
+                versions: None,
             }
         })
     }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(28));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(29));
 
 /// The newest version of the last release.
 pub const LAST_RELEASE: ClusterVersion = ClusterVersion(26);
@@ -198,6 +198,31 @@ impl fmt::Display for Versions {
         match self.min == self.max {
             true => write!(f, "version {}", self.min),
             false => write!(f, "versions {} to {}", self.min, self.max),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When a release raises [`LAST_RELEASE`], the gates that it has reached must go.
+    #[test]
+    fn no_gate_is_as_old_as_the_last_release() {
+        let source = include_str!("versions.rs");
+        let table = source
+            .split("match self {")
+            .nth(1)
+            .and_then(|rest| rest.split("})").next())
+            .expect("the table of `since`");
+        let numbers =
+            Vec::from_iter(table.split("=> ").skip(1).map(|rest| rest.split(',').next()?.parse().ok()));
+        assert!(!numbers.is_empty());
+        for since in numbers.into_iter().map(|number| ClusterVersion(number.expect("a number"))) {
+            assert!(
+                Versions::up_to(LAST_RELEASE).end_before(since) && SUPPORTED.contain(since),
+                "version {since}"
+            );
         }
     }
 }

@@ -186,9 +186,6 @@ impl Certificates {
     /// Changes the catalog if the cluster needs an authority, or if this node has a certificate and has not reported it.
     async fn report(&self, router: &Router, catalog: &Catalog) -> base::Result<()> {
         let (trust, cluster) = (catalog.trust(), catalog.cluster());
-        if !cluster.version.has(Feature::AccessControl) {
-            return Ok(());
-        }
         let created = match trust.authority() {
             None => Some(Authority::new(&cluster.name, now_s())),
             Some(record) if authority(record).is_due(now_s()) => {
@@ -221,7 +218,7 @@ impl Certificates {
             };
             self.apply(&catalog)?;
             let has_others = catalog.nodes().count() > 1;
-            if has_others || catalog.is_every_node_certified() || !catalog.has(Feature::AccessControl) {
+            if has_others || catalog.is_every_node_certified() {
                 return Ok(());
             }
             if let Err(error) = self.report(router, &catalog).await {

@@ -76,7 +76,7 @@ impl Engines {
 
     /// Gives the store its compressors before the background tasks do, because a node that starts has much to catch up on.
     pub(crate) fn begin_compressing(&self, host: &router::Host) {
-        let Some(catalog) = host.catalog_state().filter(|catalog| catalog.has(Feature::Compressors)) else {
+        let Some(catalog) = host.catalog_state() else {
             return;
         };
         self.store.set_compressors(Box::new(move |shard| catalog.compressor(shard)));

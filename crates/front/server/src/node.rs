@@ -3,6 +3,7 @@
 //! Invariants: the node accepts connections only when all other parts run. [`Server::stop`] closes the connections
 //! first, then stops the replicas, and then the engines. Each of them completes its pending writes.
 
+mod earlier_release;
 mod background;
 mod first_node;
 mod foundation;
@@ -90,6 +91,7 @@ impl Server {
         recent: Arc<RecentLog>,
     ) -> Result<Server, Failure> {
         let (ground, place) = Foundation::prepare(settings).await?;
+        earlier_release::check_none_runs(&ground.directory, &place.identity, &ground.security).await?;
         let engines = ground.open_engines().await?;
         let network = ground.network(&place.identity);
         let spawner = spawner()?;

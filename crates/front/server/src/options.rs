@@ -378,11 +378,6 @@ impl Settings {
         }
     }
 
-    /// The versions of the clusters in which the node can work. An older release would take a witness for a router.
-    pub(crate) fn versions(&self) -> Versions {
-        if self.witness { Versions { min: Feature::Witnesses.since(), ..SUPPORTED } } else { SUPPORTED }
-    }
-
     /// The addresses on which the node listens for clients.
     pub(crate) fn client_ips(&self) -> impl Iterator<Item = IpAddr> {
         [self.listen.ip()].into_iter().chain(self.also_listen.iter().copied())

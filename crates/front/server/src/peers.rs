@@ -226,6 +226,7 @@ impl Service for PeerService {
                 cluster_id: identity.map(|identity| identity.cluster_id),
                 name: self.settings.name.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
+                versions: Some(base::versions::SUPPORTED),
             }
         })
     }

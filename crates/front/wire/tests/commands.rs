@@ -84,27 +84,26 @@ fn diagnostic_data_has_the_counters_of_the_router_and_an_uptime_in_whole_seconds
 }
 
 #[test]
-fn documents_and_commands_nest_as_deeply_as_the_version_of_the_cluster_allows() {
+fn documents_and_commands_nest_as_deeply_as_in_mongodb() {
     let nested = |levels: usize| (1..levels).fold(Document::new(), |inner, _| bson::doc! { "a": inner });
-    for (version, stored, command) in [(5, 100, 105), (6, 180, 201)] {
-        let mut runner = Runner::start();
-        *runner.server.recorder.version.lock() = Some(base::versions::ClusterVersion::new(version));
-        let client = runner.client.as_mut().expect("connected");
-        let mut send = |command: Document| {
-            runner.server.runtime.block_on(async {
-                client.send(&frame(1, 2013, &op_msg(0, &command, &[]))).await.expect("sends");
-                client.receive().await.expect("answered").body
-            })
-        };
-        let insert = |levels| bson::doc! { "insert": "c", "documents": [nested(levels)], "$db": "test" };
-        assert_eq!(send(insert(stored)).get("writeErrors"), None);
-        let message = format!("cannot insert document because it exceeds {stored} levels of nesting");
-        let refusal = bson::bson!([{ "index": 0, "code": 15, "errmsg": message }]);
-        assert_eq!(send(insert(stored + 1)).get("writeErrors"), Some(&refusal));
-        let ping = |levels: usize| bson::doc! { "ping": 1, "comment": nested(levels - 1), "$db": "test" };
-        assert_eq!(send(ping(command)).get("code"), None);
-        assert_eq!(send(ping(command + 1)).get("code"), Some(&Bson::Int32(15)));
-    }
+    let (stored, command) = (180, 201);
+    let mut runner = Runner::start();
+
+    let client = runner.client.as_mut().expect("connected");
+    let mut send = |command: Document| {
+        runner.server.runtime.block_on(async {
+            client.send(&frame(1, 2013, &op_msg(0, &command, &[]))).await.expect("sends");
+            client.receive().await.expect("answered").body
+        })
+    };
+    let insert = |levels| bson::doc! { "insert": "c", "documents": [nested(levels)], "$db": "test" };
+    assert_eq!(send(insert(stored)).get("writeErrors"), None);
+    let message = format!("cannot insert document because it exceeds {stored} levels of nesting");
+    let refusal = bson::bson!([{ "index": 0, "code": 15, "errmsg": message }]);
+    assert_eq!(send(insert(stored + 1)).get("writeErrors"), Some(&refusal));
+    let ping = |levels: usize| bson::doc! { "ping": 1, "comment": nested(levels - 1), "$db": "test" };
+    assert_eq!(send(ping(command)).get("code"), None);
+    assert_eq!(send(ping(command + 1)).get("code"), Some(&Bson::Int32(15)));
 }
 
 struct Runner {

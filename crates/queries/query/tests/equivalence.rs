@@ -66,9 +66,7 @@ impl Collection {
     /// Indexes refuse some documents, and documents some indexes, for example because of parallel arrays.
     fn new(generator: &Generator) -> Collection {
         let (mut shard, mut indexes) = (Shard::new(), generator.indexes());
-        if generator.one_in(6) {
-            shard.cluster_version = Feature::ChosenBounds.since().previous();
-        }
+
         let backfilled = generator.below(5);
         for number in 0..generator.collection_size() {
             if number == backfilled {
@@ -121,8 +119,7 @@ impl<'c> Query<'c> {
             shard.state().indexes.iter().find_map(|index| index.spec.options.text.clone());
         let projection = read.parse_projection(&variables).expect("valid");
         let request = read.parse(context().with_variables(variables)).ok()?;
-        if let Err(Failure::Error(error)) =
-            plan(shard.state(), &shard.view(), &request, shard.cluster_version)
+        if let Err(Failure::Error(error)) = plan(shard.state(), &shard.view(), &request)
             && request.filter.is_search()
             && matches!(error.code, Code::NO_QUERY_EXECUTION_PLANS | Code::INDEX_NOT_FOUND)
         {
@@ -151,10 +148,7 @@ impl<'c> Query<'c> {
         let hints = state.indexes.iter().map(|index| Some(Hint::Name(index.spec.name.clone())));
         for hint in hints.filter(|_| self.request.filter.text().is_none()).chain([None]) {
             let request = ReadRequest { hint, ..self.request.clone() };
-            let plan = match (
-                plan(state, &self.shard.view(), &request, self.shard.cluster_version),
-                &request.hint,
-            ) {
+            let plan = match (plan(state, &self.shard.view(), &request), &request.hint) {
                 (Err(Failure::Error(error)), Some(_)) if error.code == Code::NO_QUERY_EXECUTION_PLANS => {
                     continue;
                 }
@@ -191,11 +185,8 @@ impl<'c> Query<'c> {
 
     fn start(&self, request: &ReadRequest) -> Result<Box<ShardRead>, String> {
         let view = self.shard.view();
-        // The version may rise while a cursor is open.
-        let version =
-            if request.after == Position::start() { self.shard.cluster_version } else { SUPPORTED.max };
-        let plan =
-            plan(self.shard.state(), &view, request, version).map_err(|failure| format!("{failure:?}"))?;
+
+        let plan = plan(self.shard.state(), &view, request).map_err(|failure| format!("{failure:?}"))?;
         let output = if request.demand == Demand::Number { counted() } else { ranked() };
         Ok(ShardRead::new(plan, Box::new(request.clone()), output, view))
     }

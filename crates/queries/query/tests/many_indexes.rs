@@ -59,7 +59,7 @@ fn planned(shard: &Shard, filter: &Document, sort: Option<Document>) -> (String,
     let request = Shard::request(filter, &Options { sort, ..Options::default() }).expect("valid");
     let entries = Arc::new(AtomicU64::new(0));
     let view: Arc<dyn View> = Arc::new(Counting(shard.view(), Arc::clone(&entries)));
-    let plan = plan(shard.state(), &view, &request, shard.cluster_version).expect("planned");
+    let plan = plan(shard.state(), &view, &request).expect("planned");
     let explained = query::explain::query_planner(&plan, &namespace(), &ReadSpec::default(), &request);
     let rejected = explained.get_array("rejectedPlans").expect("listed").len();
     (plan.access.scans()[0].index.spec.key[1].0.clone(), entries.load(Ordering::Relaxed), rejected)
@@ -107,12 +107,7 @@ fn a_page_is_not_sorted_because_of_a_guess() {
     let filter = doc! { "tenant": 1, "state": { "$in": [0, 1] }, "agent": 0, "priority": { "$lte": 2 } };
     let filter = Arc::new(Filter::parse(DocRef::Tree(&filter), &Variables::default()).expect("valid"));
     let options = Options { sort: Some(doc! { "at": -1 }), limit: Some(20), ..Options::default() };
-    let plan = plan(
-        shard.state(),
-        &shard.view(),
-        &Shard::request(filter, &options).expect("valid"),
-        shard.cluster_version,
-    )
-    .expect("planned");
+    let plan = plan(shard.state(), &shard.view(), &Shard::request(filter, &options).expect("valid"))
+        .expect("planned");
     assert_eq!((plan.access.scans()[0].index.spec.key[1].0.as_str(), plan.sort_needed), ("agent", false));
 }

@@ -243,22 +243,15 @@ fn odd_locations_are_indexed_only_when_all_nodes_can_remove_their_entries() {
             bson!({ "type": "GeometryCollection", "geometries": [&point], "crs": 5 }),
         ),
     ] {
-        let (mut shard, key, since) = (Shard::new(), doc! { "at": kind }, Feature::OddLocations.since());
+        let (mut shard, key) = (Shard::new(), doc! { "at": kind });
         let insert = |shard: &mut Shard, id: i32, at: &Bson| {
             let results = shard.write(request(vec![insert_op(&doc! { "_id": id, "at": at })]));
             results[0].outcome.as_ref().err().map(|error| error.code)
         };
-        shard.cluster_version = since.previous();
         assert_eq!(insert(&mut shard, 1, &odd), None);
-        assert_eq!(
-            shard.create_index(&key, false).map_err(|error| error.code),
-            Err(Code::CANNOT_BUILD_INDEX_KEYS)
-        );
-        shard.cluster_version = since;
-        shard.create_index(&key, false).expect("all nodes know the location");
+        shard.create_index(&key, false).expect("builds");
         assert_eq!(insert(&mut shard, 2, &odd), None);
-        shard.cluster_version = since.previous();
-        assert_eq!(insert(&mut shard, 3, &odd), Some(Code::CANNOT_BUILD_INDEX_KEYS));
+
         assert_eq!(insert(&mut shard, 3, &usual), None);
         assert_eq!(shard.validate().errors, Vec::<String>::new());
     }
@@ -419,7 +412,6 @@ fn context_apart() -> query::evaluate::WriteContext {
         interrupt: Some(base::Interrupt::new()),
         moves_documents: true,
         apart_on: None,
-        allows_rich_entries: true,
         cluster_version: base::versions::SUPPORTED.max,
     }
 }

@@ -51,8 +51,8 @@ fn plans_agree_with_the_scripts() {
         move |name: &str, arguments: &[&str]| match (name, arguments) {
             ("index", [key, flags @ ..]) => create_index(&mut shard, key, flags),
             ("insert", texts) => insert_all(&mut shard, texts),
-            ("version", [number]) => {
-                shard.cluster_version = base::versions::ClusterVersion::new(number.parse()?);
+            ("age", []) => {
+                shard.age_wildcards();
                 Ok(String::new())
             }
             ("validate", []) => Ok(validate(&shard)),

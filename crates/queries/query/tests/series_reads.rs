@@ -43,8 +43,7 @@ fn apply(rows: Vec<DocBuf>, stages: &[Stage], variables: &Variables) -> Vec<DocB
 
 /// Runs a read in small slices, which also pause within a piece and change the view.
 fn read(shard: &Shard, request: ReadRequest, part: ShardStages) -> Answer {
-    let plan =
-        query::plan::plan(shard.state(), &shard.view(), &request, shard.cluster_version).expect("plans");
+    let plan = query::plan::plan(shard.state(), &shard.view(), &request).expect("plans");
     let output = Output { part, quota: Some(Quota { steps: 50, input_bytes: 2_000 }), ..Output::default() };
     let shortcut = output.series_shortcut(&plan, &request);
     let (mut read, mut rows, mut slices) =

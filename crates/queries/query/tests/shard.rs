@@ -118,7 +118,6 @@ impl Shard {
             interrupt: None,
             moves_documents: false,
             apart_on: None,
-            allows_rich_entries: true,
             cluster_version: self.cluster_version,
         };
         let view = self.view();
@@ -135,6 +134,27 @@ impl Shard {
         let stored = ShardState::load(|key| self.view().get(key)).expect("intact");
         assert_eq!(&stored, self.state(), "the evaluator's state is the stored one");
         (entry, replies)
+    }
+
+    /// Leaves the wildcard indexes only the marks that releases before cluster version 24 have stored.
+    pub(crate) fn age_wildcards(&mut self) {
+        let mut state = self.state().clone();
+        for index in Arc::make_mut(&mut state.indexes).iter_mut().filter(|index| index.marks_names) {
+            index.marks_names = false;
+            let wildcards = index
+                .spec
+                .key
+                .iter()
+                .zip(&mut index.multikey)
+                .filter(|((_, kind), _)| kind.properties().has_many_paths);
+            wildcards
+                .filter(|(_, marks)| !marks.is_empty())
+                .for_each(|(_, marks)| *marks = vec![indexing::ARRAYS_ANYWHERE]);
+        }
+        let mut batch = state.initial_batch();
+        batch.ops.retain(|op| op.key()[..] == *query::encoding::STATE_KEY);
+        self.apply(&batch);
+        self.forget();
     }
 
     /// Loads a new evaluator from the store, like a new leader.
@@ -253,7 +273,7 @@ impl Shard {
 
     pub(crate) fn plan(&self, filter: &Arc<Filter>, options: &Options) -> base::Result<Plan> {
         let request = Shard::request(Arc::clone(filter), options)?;
-        match plan(self.state(), &self.view(), &request, self.cluster_version) {
+        match plan(self.state(), &self.view(), &request) {
             Ok(plan) => Ok(plan),
             Err(query::Failure::Error(error)) => Err(error),
             Err(query::Failure::Fault(fault)) => panic!("{fault}"),

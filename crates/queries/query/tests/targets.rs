@@ -25,13 +25,7 @@ fn build(
     mut between: impl FnMut(&mut [Shard]),
 ) -> (Shard, Vec<Copy>) {
     let hashes = Vec::from_iter(sources.iter().map(|source| source.state().hash_range));
-    let mut builder = TargetBuilder::new(
-        state.clone(),
-        &sources[0].state().shard_key,
-        &hashes,
-        SPACE,
-        sources[0].cluster_version,
-    );
+    let mut builder = TargetBuilder::new(state.clone(), &sources[0].state().shard_key, &hashes, SPACE);
     let begin = |(id, source): (ShardId, &mut Shard)| {
         source.run(&ShardCommand::Configure(ConfigChange::Note(ReshardId(1)))).reply.expect("notes");
         Copy::new(id, source.state(), state.shard_key.clone(), vec![state.hash_range])
@@ -196,7 +190,6 @@ pub(crate) fn check_entries(shard: &Shard) {
         &ShardKey::on_id(),
         &[HashRange::WHOLE],
         SortSpace { memory_bytes: 1 << 16, ..SPACE },
-        shard.cluster_version,
     );
     builder
         .add(0, Page { pairs: documents, reached: Reached { all_scanned: true, ..Reached::default() } })

@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use base::versions::{ClusterVersion, Feature, Nesting};
+use base::versions::{ClusterVersion, Feature};
 use base::{Code, Entropy, Error, HybridClock, LogIndex, NodeId, Result};
 use catalog::{Catalog, Command, Reply, SettingChange};
 use futures::TryFutureExt;

@@ -29,22 +29,17 @@ const WITHHELD: &str = "a document does not fit the new index or shard key. The 
 pub struct WithheldErrors {
     node: NodeId,
     host: Arc<Host>,
-    catalog: Arc<CatalogClient>,
+
     roster: Arc<Roster>,
     /// The oldest is first.
     errors: Mutex<VecDeque<(FailedWork, Error)>>,
 }
 
 impl WithheldErrors {
-    pub(super) fn new(
-        options: &RouterOptions,
-        catalog: Arc<CatalogClient>,
-        roster: Arc<Roster>,
-    ) -> WithheldErrors {
+    pub(super) fn new(options: &RouterOptions, roster: Arc<Roster>) -> WithheldErrors {
         WithheldErrors {
             node: options.node,
             host: Arc::clone(&options.host),
-            catalog,
             roster,
             errors: Mutex::default(),
         }

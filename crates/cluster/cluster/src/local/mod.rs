@@ -142,7 +142,7 @@ impl Cluster {
             large_documents: large_documents::LargeDocuments::new(&options),
             clients: ClusterClients::new(&options, catalog.clone(), roster.clone(), builds.clone()),
             transactions: LargeTransactions::new(&options, catalog.clone(), roster.clone()),
-            withheld: WithheldErrors::new(&options, catalog.clone(), roster.clone()),
+            withheld: WithheldErrors::new(&options, roster.clone()),
             search: SearchIndexes::new(&options, catalog.clone()),
             catalog,
             roster,

@@ -138,7 +138,6 @@ impl Build {
             &source_key,
             &hashes.ok_or_else(ended)?,
             SortSpace { memory_bytes: self.sort_bytes(), spill: cluster.contexts.spill },
-            catalog.cluster().version,
         );
         drop(catalog);
         let keyspace =

@@ -5,7 +5,7 @@
 
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, Namespace, Result};
-use catalog::{Catalog, CollectionState, Command, Rearrangement, Restore};
+use catalog::{Catalog, CollectionState, Command, Rearrangement};
 use cluster::OperationContext;
 use futures::future::try_join_all;
 

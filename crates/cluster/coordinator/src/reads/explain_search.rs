@@ -79,8 +79,8 @@ impl Searches {
                     .get("limit")
                     .and_then(|limit| document::number::Number::of(&limit.into())?.integer());
                 let is_ready = plan.get_str("status").is_ok_and(|status| status == "READY");
-                let is_indexed = is_ready
-                    && uses_segments(&catalog, record, has_hint, is_exact, limit.unwrap_or(0).unsigned_abs());
+                let is_indexed =
+                    is_ready && uses_segments(record, has_hint, is_exact, limit.unwrap_or(0).unsigned_abs());
                 plan.extend(doc! { "stage": if is_indexed { "SEARCH_INDEX" } else { "COLLSCAN" }, "isExact": is_exact || !is_indexed });
             }
         } else {

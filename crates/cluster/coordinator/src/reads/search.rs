@@ -170,13 +170,7 @@ fn expected_hits(stages: &[Stage]) -> u64 {
 }
 
 /// Whether a vector search reads its index, once that is built. Otherwise it scans.
-pub(super) fn uses_segments(
-    catalog: &Catalog,
-    record: &CollectionRecord,
-    has_hint: bool,
-    is_exact: bool,
-    limit: u64,
-) -> bool {
+pub(super) fn uses_segments(record: &CollectionRecord, has_hint: bool, is_exact: bool, limit: u64) -> bool {
     record.options.time_series.is_none() && !has_hint && (!is_exact || limit <= EXACT_LIMIT_MAX)
 }
 
@@ -189,7 +183,7 @@ pub(super) async fn vector_rows(
 ) -> Result<Option<Tree<RouterContext>>> {
     let catalog = cx.reads.cluster.catalog.copy();
     let is_exact = search.candidates().is_none() || !catalog.settings().is_approximate(index);
-    if !uses_segments(&catalog, record, query.read.hint.is_some(), is_exact, search.limit()) {
+    if !uses_segments(record, query.read.hint.is_some(), is_exact, search.limit()) {
         return Ok(None);
     }
     let mut shards = IndexShards::new(record, index);

@@ -166,7 +166,7 @@ impl Tail {
             size: ScanSize { documents_max, bytes_max: size.bytes_max as u64 },
             tail_wait_ms: Some(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)),
             annotated: false,
-            rearranged: false,
+
             ..self.scan.clone()
         })
     }

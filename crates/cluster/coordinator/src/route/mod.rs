@@ -111,7 +111,7 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     if placed.take_if(|_| placement_key::has_written_others(&record, &shards, topology)).is_some() {
         shards = mapped_shards(&record);
     }
-    let has_union = shards.len() > 1 && has_union(&record, guarantee, topology);
+    let has_union = shards.len() > 1 && has_union(&record, guarantee);
     let can_group = has_union
         && may_group
         && kind.can_group()
@@ -149,7 +149,7 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
 }
 
 /// Whether the shards of one node can be read as one (`query::union`).
-fn has_union(record: &CollectionRecord, guarantee: Guarantee, topology: &impl Topology) -> bool {
+fn has_union(record: &CollectionRecord, guarantee: Guarantee) -> bool {
     record.shard_key == ["_id"]
         && record.options.time_series.is_none()
         && match guarantee {

@@ -201,7 +201,6 @@ impl Described {
                 &self.record(),
                 &Operation::Write(command),
                 self.guarantee() == Guarantee::Transaction,
-                self,
             )? {
                 WriteRoute::Whole(destination) => format!("Whole: {}", show(Ok(destination))),
                 WriteRoute::Divided(schedule, destinations) => {

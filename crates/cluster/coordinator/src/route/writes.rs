@@ -61,7 +61,6 @@ pub(crate) fn schedule<'a>(
     record: &'a Arc<CollectionRecord>,
     write: &'a Operation,
     in_transaction: bool,
-    topology: &impl Topology,
 ) -> Result<WriteRoute<'a>> {
     let command = match (sole_shard(record), write) {
         (Some(shard), _) => return Ok(WriteRoute::Whole(Destination::One(shard))),

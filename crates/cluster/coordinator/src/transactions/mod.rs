@@ -23,7 +23,7 @@ use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Ti
 use bson::Document;
 use cluster::command::{CursorId, ReadPreference};
 use cluster::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement};
-use cluster::context::transaction::{Claims, WriteBuffer};
+use cluster::context::transaction::WriteBuffer;
 use cluster::far_nodes::FarNodes;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;

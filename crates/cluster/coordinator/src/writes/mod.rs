@@ -283,7 +283,7 @@ impl Writes {
         write: Operation,
         tried: Option<&CollectionRecord>,
     ) -> Result<OperationReply> {
-        match schedule(record, &write, cx.at.writes().is_some(), &self.dispatcher.topology(cx))? {
+        match schedule(record, &write, cx.at.writes().is_some())? {
             WriteRoute::Whole(Destination::One(shard)) => self.dispatcher.call_shard(cx, &shard, write).await,
             WriteRoute::Whole(Destination::Several(request)) => {
                 if let Some(reply) =
@@ -310,7 +310,7 @@ impl Writes {
     ) -> Result<OperationReply> {
         let positions = finished.count()..write.statements().len();
         // The whole command decides the schedule, on which all attempts must agree.
-        match (schedule(record, &write, false, &self.dispatcher.topology(cx))?, &write) {
+        match (schedule(record, &write, false)?, &write) {
             (WriteRoute::Divided(schedule, all), _) => {
                 let rest = Destinations { positions, ..all };
                 finished.complete(self.divide(cx, schedule, rest, tried, Some(finished)).await, &[])

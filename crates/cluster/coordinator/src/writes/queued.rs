@@ -33,8 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 impl Writes {
     /// The write queue that a write outside of transactions belongs to.
     pub(super) fn queue_key(&self, record: &Arc<CollectionRecord>, write: &Operation) -> Option<QueueKey> {
-        let route =
-            schedule(record, write, false, &self.dispatcher.topology(&OperationContext::default())).ok()?;
+        let route = schedule(record, write, false).ok()?;
         let statement = match (route, write.statements()) {
             (WriteRoute::Whole(Destination::One(_)), _) => return None,
             (WriteRoute::Divided(Schedule::Batches, _), all) => {

@@ -248,7 +248,7 @@ impl<M: StateMachine> Owner<M> {
         let expanded_bytes = entry.len_bytes();
         let data = entry.finish(timestamp);
         let bytes = data.len();
-        let data = if bytes <= SENDABLE_BYTES_MAX { Some(data) } else { self.context.compress(&data) };
+        let data = if bytes <= SENDABLE_BYTES_MAX { Some(data) } else { crate::entry::compress(&data) };
         if data.is_none()
             && let Some((answer, _)) = answers.pop()
         {

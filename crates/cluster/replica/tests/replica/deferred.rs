@@ -114,7 +114,6 @@ async fn a_former_leader_refuses_its_deferred_commands() {
 async fn a_follower_reads_the_bases_of_deltas_ahead_once_one_was_cold() {
     let cluster = group().await;
     let node = cluster.node(NODES[0]);
-    node.host.follow_cluster_version(Feature::Deltas.since());
     for _ in 0..3 {
         let sent = send(node, KvCommand::Append("cold text".into(), "b".into())).await;
         loads(node).await;

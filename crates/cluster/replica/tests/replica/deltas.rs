@@ -57,9 +57,7 @@ async fn group(log_entries_max: u64, letter: &str) -> Cluster {
 async fn followers_rebuild_values_after_a_replay_and_after_a_snapshot() {
     for log_entries_max in [1_000, 2] {
         let (mut cluster, [leader, _, follower]) = (group(log_entries_max, "a").await, NODES);
-        cluster.node(leader).host.follow_cluster_version(Feature::Deltas.since().previous());
-        assert!(append(cluster.node(leader), "b").await > BYTES as u64, "older programs read no deltas");
-        cluster.node(leader).host.follow_cluster_version(Feature::Deltas.since());
+        append(cluster.node(leader), "b").await;
         assert!(append(cluster.node(leader), "cde").await < 200);
         cluster.crash(follower);
         for letter in ["f", "g", "h"] {
@@ -80,7 +78,6 @@ async fn followers_rebuild_values_after_a_replay_and_after_a_snapshot() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_with_another_base_is_damaged_and_the_others_go_on() {
     let (cluster, [leader, _, follower]) = (group(1_000, "z").await, NODES);
-    cluster.node(leader).host.follow_cluster_version(Feature::Deltas.since());
     append(cluster.node(leader), "b").await;
     sleep(PAUSE).await;
     assert!(cluster.node(follower).host.is_damaged(Cluster::replica_on(follower)));
@@ -93,7 +90,6 @@ async fn a_follower_with_another_base_is_damaged_and_the_others_go_on() {
 async fn a_value_that_its_own_entry_has_written_is_no_base() {
     let cluster = group(1_000, "a").await;
     let (leader, handle) = (cluster.node(NODES[0]), cluster.handle(NODES[0]));
-    leader.host.follow_cluster_version(Feature::Deltas.since());
     let set = handle.write(KvCommand::Set("text".into(), "z".repeat(BYTES)));
     assert_eq!(futures::join!(set, append(leader, "z")).0, Ok(None));
     assert_eq!(handle.read().await.expect("leads").0.get(b"text"), Ok(Some("z".repeat(BYTES + 1).into())));
@@ -104,7 +100,6 @@ async fn a_stopped_replica_is_read_with_its_deltas_or_names_the_keys_without_a_b
     let options = NodeOptions { manual: false, log_entries_max: 4 };
     let node = TestNode::start(&MemoryDisk::new(), options).await.expect("starts");
     let handle = node.create().await.expect("created");
-    node.host.follow_cluster_version(Feature::Deltas.since());
     for _ in 0..4 {
         handle.write(KvCommand::Set("text".into(), "a".repeat(BYTES))).await.expect("written");
     }

@@ -35,7 +35,6 @@ async fn group_with_offer() -> (Cluster, SnapshotOffer) {
     cluster.start(LEADER).await;
     cluster.start(LEARNER).await;
     cluster.create(&[LEADER], &initial()).await;
-    cluster.node(LEADER).host.follow_cluster_version(Feature::ResumedSnapshots.since());
     write(&cluster, LOG_ENTRIES).await;
     cluster.keep_snapshots();
     let leader = cluster.handle(LEADER);

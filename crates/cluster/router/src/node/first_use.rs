@@ -33,6 +33,5 @@ fn is_unused(catalog: &Catalog) -> bool {
             .settings()
             .with_prefix("")
             .all(|(name, value)| name == HISTORY_ENABLED.name && value.as_bool() == Some(true))
-        && [BalancerSettings::default(), BalancerSettings::first(catalog.cluster().version)]
-            .contains(&catalog.cluster().balancer)
+        && [BalancerSettings::default(), BalancerSettings::first()].contains(&catalog.cluster().balancer)
 }

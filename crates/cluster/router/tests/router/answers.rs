@@ -52,18 +52,14 @@ async fn a_text_index_keeps_the_stop_words_of_the_version_that_created_it() {
     let index =
         IndexSpec { options, ..IndexSpec::new([(KeyKind::TEXT_PATH.to_owned(), KeyKind::Text)], false) };
     let command = || CreateIndexesCommand { namespace: things(), indexes: vec![index.clone()] };
-    for (version, found) in
-        [(Feature::MongodbStopWords.since().previous(), "would"), (Feature::MongodbStopWords.since(), "will")]
-    {
-        let node = Node::of_version(version).await;
-        node.router.create_indexes(&node.cx, command()).await.expect("builds");
-        node.insert(["will", "would"].map(|word| doc! { "_id": word, "text": word })).await;
-        let node = node.crash_and_reopen().await;
-        node.router.create_indexes(&node.cx, command()).await.expect("it is the same index");
-        assert_eq!(
-            node.all(doc! { "$text": { "$search": "will would" } }).await,
-            [doc! { "_id": found, "text": found }]
-        );
-        node.assert_valid().await;
-    }
+    let node = Node::new().await;
+    node.router.create_indexes(&node.cx, command()).await.expect("builds");
+    node.insert(["will", "would"].map(|word| doc! { "_id": word, "text": word })).await;
+    let node = node.crash_and_reopen().await;
+    node.router.create_indexes(&node.cx, command()).await.expect("it is the same index");
+    assert_eq!(
+        node.all(doc! { "$text": { "$search": "will would" } }).await,
+        [doc! { "_id": "will", "text": "will" }]
+    );
+    node.assert_valid().await;
 }

@@ -9,8 +9,8 @@ use router::{OperationContext, WriteBackend};
 
 use crate::support::{Node, one, set, things, updating};
 
-async fn users(version: ClusterVersion, key: &str, shards: u32) -> Node {
-    let node = Node::of_version(version).await;
+async fn users(key: &str, shards: u32) -> Node {
+    let node = Node::new().await;
     node.shard_by(doc! { key: 1 }, shards).await;
     node.insert((0..30).map(|id| doc! { "_id": id, "team": id, "mail": id, "n": 0 })).await;
     node.create_index("mail", true).await.expect("is built");
@@ -45,8 +45,8 @@ async fn a_shared_search_has_the_results_of_single_ones() {
     statements.push(updating(set(doc! { "mail": 6 }, doc! { "$nothing": {} })));
     for key in ["_id", "team"] {
         let mut results = Vec::new();
-        for version in [Feature::JointCommands.since().previous(), Feature::JointCommands.since()] {
-            let node = users(version, key, 4).await;
+        for shards in [1, 4] {
+            let node = users(key, shards).await;
             let reply = write(&node, &node.cx, statements.clone()).await;
             let upserted: Vec<usize> = reply.upserted.iter().map(|(at, _)| *at).collect();
             let errors: Vec<(usize, Code)> =
@@ -61,7 +61,7 @@ async fn a_shared_search_has_the_results_of_single_ones() {
 
 #[tokio::test]
 async fn a_shard_gets_its_statements_in_one_entry() {
-    let node = users(Feature::JointCommands.since(), "_id", 4).await;
+    let node = users("_id", 4).await;
     let entries = || node.host.shards().iter().map(|shard| shard.commit_index().get()).sum::<u64>();
     let before = entries();
     assert_eq!(write(&node, &node.cx, (0..200).map(upsert).collect()).await.n, 200);
@@ -71,7 +71,7 @@ async fn a_shard_gets_its_statements_in_one_entry() {
 #[tokio::test]
 async fn attempts_at_one_command_execute_each_statement_once() {
     for key in ["_id", "team"] {
-        let node = users(Feature::JointCommands.since(), key, 4).await;
+        let node = users(key, 4).await;
         let cx = OperationContext {
             session: Some(SessionId([9; 16])),
             txn_number: Some(1),
@@ -90,7 +90,7 @@ async fn attempts_at_one_command_execute_each_statement_once() {
 
 #[tokio::test]
 async fn concurrent_commands_insert_each_key_once_and_lose_no_update() {
-    let node = users(Feature::JointCommands.since(), "_id", 4).await;
+    let node = users("_id", 4).await;
     for reply in join_all((0..3).map(|_| write(&node, &node.cx, (0..60).map(upsert).collect()))).await {
         assert_eq!((reply.n, reply.write_errors), (60, Vec::new()));
     }

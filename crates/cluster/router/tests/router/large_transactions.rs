@@ -95,18 +95,12 @@ async fn a_transaction_that_a_restart_has_ended_is_removed() {
 }
 
 #[tokio::test]
-async fn only_a_cluster_of_the_new_version_takes_more_than_16_mib() {
-    for version in [Feature::LargeTransactions.since().previous(), Feature::LargeTransactions.since()] {
-        let node = Node::of_version(version).await;
-        node.insert((0..18).map(|id| doc! { "_id": id })).await;
-        let grow = set_all(doc! {}, doc! { "$set": { "text": "x".repeat(1 << 20) } });
-        let (cx, reply) = node.begin(1, vec![updating(grow)]).await;
-        let errors = Vec::from_iter(reply.write_errors.iter().map(|(_, error)| error.code));
-        let is_committed = node.router.commit_transaction(&cx, None).await.is_ok();
-        let grown = count(&node, &node.cx, doc! { "text": { "$exists": true } }).await;
-        match !version.has(Feature::LargeTransactions) {
-            true => assert_eq!((errors, is_committed, grown), (vec![Code::TRANSACTION_TOO_LARGE], false, 0)),
-            false => assert_eq!((reply.n_modified, is_committed, grown), (18, true, 18)),
-        }
-    }
+async fn a_transaction_takes_more_than_16_mib() {
+    let node = Node::new().await;
+    node.insert((0..18).map(|id| doc! { "_id": id })).await;
+    let grow = set_all(doc! {}, doc! { "$set": { "text": "x".repeat(1 << 20) } });
+    let (cx, reply) = node.begin(1, vec![updating(grow)]).await;
+    let is_committed = node.router.commit_transaction(&cx, None).await.is_ok();
+    let grown = count(&node, &node.cx, doc! { "text": { "$exists": true } }).await;
+    assert_eq!((reply.n_modified, is_committed, grown), (18, true, 18));
 }

@@ -10,8 +10,8 @@ use router::{DefinitionBackend, OperationContext, WriteBackend};
 
 use crate::support::{Node, encode, insertion, matching, one, set_all, things};
 
-async fn series(version: ClusterVersion, collation: Collation) -> Node {
-    let node = Node::of_version(version).await;
+async fn series(collation: Collation) -> Node {
+    let node = Node::new().await;
     let series = TimeSeries {
         time_field: "at".to_owned(),
         meta_field: Some("source".to_owned()),
@@ -37,7 +37,7 @@ async fn numbers(node: &Node, read: ReadSpec) -> Vec<i32> {
 
 #[tokio::test]
 async fn all_measurements_of_an_id_are_found_in_every_layout() {
-    let node = series(Feature::EqualIds.since(), Collation::default()).await;
+    let node = series(Collation::default()).await;
     let mut count = 0;
     for (key, shards) in [("_id", 1), ("_id", 3), ("source", 4), ("source", 1), ("_id", 2)] {
         if count > 0 {
@@ -62,7 +62,7 @@ async fn all_measurements_of_an_id_are_found_in_every_layout() {
 
 #[tokio::test]
 async fn writes_reach_all_measurements_of_an_id_and_a_retry_adds_none() {
-    let node = series(Feature::EqualIds.since(), Collation::default()).await;
+    let node = series(Collation::default()).await;
     node.shard_by(doc! { "_id": 1 }, 3).await;
     let cx = OperationContext {
         session: Some(SessionId([9; 16])),
@@ -91,7 +91,7 @@ async fn writes_reach_all_measurements_of_an_id_and_a_retry_adds_none() {
 
 #[tokio::test]
 async fn entries_give_the_id_and_its_order_without_the_rest_of_the_key() {
-    let node = series(Feature::EqualIds.since(), Collation::default()).await;
+    let node = series(Collation::default()).await;
     let id = Bson::Binary(bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: vec![1, 2] });
     node.insert([10, 5, 0].map(|number| measurement(id.clone(), number))).await;
     let (sort, projection) = (Some(encode(&doc! { "_id": 1, "at": 1 })), Some(encode(&doc! { "at": 1 })));
@@ -105,15 +105,8 @@ async fn entries_give_the_id_and_its_order_without_the_rest_of_the_key() {
 async fn ids_may_be_equal_under_the_collation_too() {
     let collation =
         Collation::parse(DocRef::Tree(&doc! { "locale": "en", "strength": 2 })).expect("is valid");
-    let node = series(Feature::EqualIds.since(), collation).await;
+    let node = series(collation).await;
     assert_eq!(node.insert([measurement("a", 0), measurement("A", 1), measurement("a", 2)]).await.n, 3);
     assert_eq!(numbers(&node, matching(doc! { "_id": "a" })).await, [0, 1, 2]);
     node.validates().await;
-}
-
-#[tokio::test]
-async fn an_older_cluster_refuses_them() {
-    let node = series(Feature::EqualIds.since().previous(), Collation::default()).await;
-    let reply = node.insert([measurement(1, 0), measurement(1, 1)]).await;
-    assert_eq!((reply.n, reply.write_errors[0].1.code), (1, Code::DUPLICATE_KEY));
 }

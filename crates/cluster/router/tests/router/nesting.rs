@@ -2,7 +2,7 @@
 
 use base::Code;
 use base::limits::{NESTING_MAX, STACK_BYTES};
-use base::versions::{Feature, Nesting};
+
 use bson::{Document, doc};
 use router::command::UpdateStatement;
 
@@ -22,36 +22,29 @@ fn on_server_stack(test: impl Future<Output = ()> + Send + 'static) {
 }
 
 #[test]
-fn updates_and_pipelines_store_what_the_version_allows_and_no_more() {
-    for (version, levels) in [
-        (Feature::DeepNesting.since().previous(), Nesting::FIRST.stored),
-        (Feature::DeepNesting.since(), NESTING_MAX),
-    ] {
-        on_server_stack(async move {
-            let node = Node::of_version(version).await;
-            node.insert([doc! { "_id": 1 }]).await;
-            let path = |parts: usize| vec!["a"; parts].join(".");
-            for (id, upsert) in [(1, false), (2, true)] {
-                let setting = |parts| UpdateStatement {
-                    upsert,
-                    ..set(doc! { "_id": id }, doc! { "$set": { path(parts): 1 } })
-                };
-                let refused = node.update(setting(levels + 1)).await;
-                assert_eq!(refused.write_errors[0].1.code, Code::OVERFLOW);
-                assert_eq!(node.update(setting(levels)).await.n, 1);
-            }
-            let found = node.all(doc! { path(levels): 1 }).await;
-            assert_eq!(found.len(), 2);
-            assert_eq!(found[0].get_document("a").ok(), Some(&nested(levels - 1)));
-            node.validates().await;
+fn updates_and_pipelines_store_what_the_limit_allows_and_no_more() {
+    let levels = NESTING_MAX;
+    on_server_stack(async move {
+        let node = Node::new().await;
+        node.insert([doc! { "_id": 1 }]).await;
+        let path = |parts: usize| vec!["a"; parts].join(".");
+        for (id, upsert) in [(1, false), (2, true)] {
+            let setting = |parts| UpdateStatement {
+                upsert,
+                ..set(doc! { "_id": id }, doc! { "$set": { path(parts): 1 } })
+            };
+            let refused = node.update(setting(levels + 1)).await;
+            assert_eq!(refused.write_errors[0].1.code, Code::OVERFLOW);
+            assert_eq!(node.update(setting(levels)).await.n, 1);
+        }
+        let found = node.all(doc! { path(levels): 1 }).await;
+        assert_eq!(found.len(), 2);
+        assert_eq!(found[0].get_document("a").ok(), Some(&nested(levels - 1)));
+        node.validates().await;
 
-            node.aggregate(vec![doc! { "$out": "copy" }]).await;
-            assert_eq!(node.all_of("copy").await, found);
-            let deeper = vec![doc! { "$project": { "b": { "b": "$a" } } }, doc! { "$out": "deeper" }];
-            assert_eq!(
-                node.try_aggregate(things(), deeper).await.expect_err("is too deep").code,
-                Code::OVERFLOW
-            );
-        });
-    }
+        node.aggregate(vec![doc! { "$out": "copy" }]).await;
+        assert_eq!(node.all_of("copy").await, found);
+        let deeper = vec![doc! { "$project": { "b": { "b": "$a" } } }, doc! { "$out": "deeper" }];
+        assert_eq!(node.try_aggregate(things(), deeper).await.expect_err("is too deep").code, Code::OVERFLOW);
+    });
 }

@@ -399,10 +399,6 @@ async fn without_a_majority_elsewhere_the_node_stops_and_keeps_its_copy() {
     survivor.kill(3);
     survivor.damage(1);
     assert!(survivor.last_words(1).await.contains("Start the missing nodes (n"));
-
-    let old = filled(3, Versions { max: Feature::SelfRepair.since().previous(), ..SUPPORTED }).await;
-    old.damage(2);
-    assert!(old.last_words(2).await.contains("only when all nodes are upgraded"));
 }
 
 #[tokio::test(start_paused = true)]

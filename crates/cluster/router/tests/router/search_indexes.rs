@@ -42,14 +42,7 @@ async fn a_definition_is_checked_by_its_kind_and_can_be_created_twice() {
 }
 
 #[tokio::test]
-async fn an_old_cluster_and_a_time_series_have_no_text_index() {
-    let old = Node::of_version(Feature::SearchSegments.since().previous()).await;
-    old.insert([doc! { "_id": 1 }]).await;
-    assert_eq!(create(&old, Text, words()).await, Err(Code::ILLEGAL_OPERATION));
-    let approximation = SettingChange::set("approximateVectorSearch", true).expect("encodes");
-    let refusal = old.router.change_settings(vec![approximation]).await.expect_err("is too new");
-    assert_eq!(refusal.code, Code::ILLEGAL_OPERATION);
-
+async fn a_time_series_has_no_text_index() {
     let node = Node::new().await;
     let time_series =
         Some(TimeSeries { time_field: "at".to_owned(), meta_field: None, spacing: TimeSpacing::Seconds });

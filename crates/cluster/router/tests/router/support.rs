@@ -58,7 +58,7 @@ pub(crate) struct Node {
 const MEMORY_BYTES: usize = 100 * 1024 * 1024;
 
 /// The first entry of the catalog.
-fn found(version: ClusterVersion) -> Command {
+fn found() -> Command {
     let node = NodeFacts {
         name: "n1".to_owned(),
         listen: "127.0.0.1:27017".to_owned(),
@@ -67,24 +67,19 @@ fn found(version: ClusterVersion) -> Command {
         witness: false,
         protections: Default::default(),
         labels: Default::default(),
-        versions: Versions { max: version, ..SUPPORTED },
+        versions: SUPPORTED,
     };
     Command::Found { name: "test".to_owned(), replication_factor: 3, node }
 }
 
 impl Node {
     pub(crate) async fn new() -> Node {
-        Node::of_version(SUPPORTED.max).await
-    }
-
-    /// The only node of a cluster that stays at this version.
-    pub(crate) async fn of_version(version: ClusterVersion) -> Node {
-        Node::open(MemoryDisk::new(), 0, version).await
+        Node::open(MemoryDisk::new(), 0).await
     }
 
     /// `numbers_from` is the first random number. A node that is opened again needs others than before: requests are told
     /// apart by them.
-    async fn open(disk: MemoryDisk, numbers_from: u64, version: ClusterVersion) -> Node {
+    async fn open(disk: MemoryDisk, numbers_from: u64) -> Node {
         let (store, log) = disk.open().expect("the disk opens");
         let (clock, entropy) =
             (Arc::new(Counting::default()), Arc::new(Counting(AtomicU64::new(numbers_from))));
@@ -108,7 +103,7 @@ impl Node {
             bug: Default::default(),
         };
         let host = Host::start(options).await.expect("the host starts");
-        found_cluster(&host, || found(version)).await.expect("the cluster is founded");
+        found_cluster(&host, || found()).await.expect("the cluster is founded");
         let memory = MemoryBudget::new(MEMORY_BYTES);
         let options = RouterOptions {
             node: NodeId(1),

@@ -139,4 +139,7 @@ pub struct Greeting {
     /// Whether its data directory is empty.
     #[n(4)]
     pub empty: bool,
+    /// The versions of a cluster that it supports. Since version 29.
+    #[n(5)]
+    pub versions: Option<Versions>,
 }

@@ -188,8 +188,7 @@ fn shard_part() -> Vec<query::tree::StageSpec> {
     let part = |given: Vec<Bson>| {
         let variables = document::Variables::default();
         let parsed = document::pipeline::Pipeline::parse(&given, &variables).expect("valid");
-        let plan = query::tree::LogicalPlan::new(Some(Box::default()), &given, parsed, None)
-            .for_version(base::versions::SUPPORTED.max);
+        let plan = query::tree::LogicalPlan::new(Some(Box::default()), &given, parsed, None);
         plan.optimized(&variables).expect("planned").exchange.expect("it has a read").stages
     };
     let top = [doc! { "$set": { "b": "$a" } }, doc! { "$sort": { "b": 1 } }, doc! { "$limit": 3 }];

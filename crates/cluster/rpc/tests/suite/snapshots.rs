@@ -96,7 +96,14 @@ impl Service for Replicas {
     fn greet(&self) -> BoxFuture<'_, Greeting> {
         Box::pin(async move {
             let name = String::new();
-            Greeting { cluster_id: None, node: None, name: name.clone(), version: name, empty: false }
+            Greeting {
+                cluster_id: None,
+                node: None,
+                name: name.clone(),
+                version: name,
+                empty: false,
+                versions: None,
+            }
         })
     }
 }

@@ -198,6 +198,7 @@ impl Service for Recorder {
                 name: format!("node {}", self.node.get()),
                 version: "0".to_owned(),
                 empty: true,
+                versions: None,
             }
         })
     }

@@ -260,10 +260,7 @@ impl ShardClient {
         operation: Operation,
     ) -> RemoteOperation {
         let revision = shard_ref.revision();
-        let written = cx
-            .at
-            .writes()
-            .map(|writes| needed::written(&self.cluster.catalog, writes, shard_ref, &operation));
+        let written = cx.at.writes().map(|writes| needed::written(writes, shard_ref, &operation));
         RemoteOperation { revision, written, ..self.remote_operation(cx, shard_ref.shard, operation) }
     }
 

@@ -20,12 +20,7 @@ use query::encoding::document_key;
 const FEW_BYTES: usize = 1024;
 
 /// What an operation carries of its transaction's writes.
-pub(super) fn written(
-    catalog: &CatalogClient,
-    writes: &WriteBuffer,
-    shard_ref: &ShardRef,
-    operation: &Operation,
-) -> Written {
+pub(super) fn written(writes: &WriteBuffer, shard_ref: &ShardRef, operation: &Operation) -> Written {
     let events = matches!(operation, Operation::Transaction(_));
     let unique = !operation.is_query()
         && shard_ref.record.indexes.iter().any(|(spec, _)| spec.options.refuses_duplicates());

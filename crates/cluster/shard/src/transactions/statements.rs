@@ -201,7 +201,6 @@ impl Participant {
             interrupt,
             moves_documents: true,
             apart_on: Some(self.cluster.node),
-            allows_rich_entries: false,
             cluster_version: self.cluster.catalog.version(),
         }
     }

@@ -148,7 +148,7 @@ impl Participant {
                 record.shard_map.shards.iter().position(|placement| placement.shard == there.shard);
             asked.extend(position.map(|position| (position, keys.clone())));
         }
-        let (mut checks, is_registered) = (Vec::new(), has_directory.then_some(true));
+        let (mut checks, is_registered) = (Vec::new(), Some(true));
         for (position, keys) in asked {
             let shard_ref = ShardRef::at(record, position);
             let there = written.iter().find(|written| written.shard == shard_ref.shard);

@@ -58,7 +58,7 @@ pub(super) fn start(
         spawn(super::rebuild::dismiss_given_up(host.clone(), network.clone())),
         spawn(super::rebuild::report_lost_writes(ground.directory.clone(), router.clone(), host.clone())),
         match ground.settings.no_change_log {
-            true => spawn(update_facts_without_log(router.clone(), host.clone(), ground.facts())),
+            true => spawn(update_facts_without_log(router.clone(), ground.facts())),
             false => spawn(update_facts(router.clone(), ground.facts())),
         },
         spawn(super::protection::report(router.clone(), host.clone(), ground.facts())),
@@ -177,13 +177,8 @@ async fn update_facts(router: Arc<Router>, facts: NodeFacts) {
     }
 }
 
-/// Turns the cluster's change log off, and then updates the facts. They have the versions that this node supports, so the cluster
-/// cannot reach the version in which the log begins before that.
-async fn update_facts_without_log(router: Arc<Router>, host: Host, facts: NodeFacts) {
-    if host.catalog_state().is_some_and(|catalog| !catalog.has(Feature::AccessControl)) {
-        // Such a cluster has no settings until its version has risen.
-        update_facts(router.clone(), facts.clone()).await;
-    }
+/// Turns the cluster's change log off, and then updates the facts.
+async fn update_facts_without_log(router: Arc<Router>, facts: NodeFacts) {
     let off = SettingChange::set(CHANGE_LOG_ENABLED.name, false).expect("a flag can be encoded");
     while let Err(error) = router.change_settings(vec![off.clone()]).await {
         tracing::debug!(%error, "cannot turn the change log off yet");

@@ -251,7 +251,7 @@ impl Foundation {
             storage: self.settings.storage,
             witness: self.settings.witness,
             labels: self.settings.labels.clone(),
-            versions: self.settings.versions(),
+            versions: base::versions::SUPPORTED,
             protections: self.settings.protections(),
         }
     }

@@ -37,8 +37,6 @@ pub(crate) struct Recorder {
     pub(crate) failure: Mutex<Option<Error>>,
     /// The documents that cursors return.
     pub(crate) documents: Mutex<Vec<DocBuf>>,
-    /// The version of the cluster, unless it is the newest.
-    pub(crate) version: Mutex<Option<ClusterVersion>>,
     /// The collections whose placement keys may be chosen.
     pub(crate) key_candidates: Mutex<Vec<Arc<catalog::CollectionRecord>>>,
     /// The number of generated timestamps.

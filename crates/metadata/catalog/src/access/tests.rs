@@ -117,12 +117,6 @@ fn a_change_is_refused_after_another_one_but_can_be_repeated() {
 }
 
 #[test]
-fn there_are_no_users_before_every_node_supports_them() {
-    let mut catalog = founded(Versions::FIRST);
-    assert_eq!(change(&mut catalog, 0, created()).expect_err("refused").code, Code::ILLEGAL_OPERATION);
-}
-
-#[test]
 fn a_command_with_users_and_roles_survives_its_way_to_another_node() {
     let command = Command::ChangeAccess { seen: 3, change: Box::new(created()) };
     let bytes = base::cbor::encode(&command).expect("encodes");

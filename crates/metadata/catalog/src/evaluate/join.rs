@@ -31,7 +31,7 @@ pub(super) fn found(
         return Err(Error::new(Code::INVALID_OPTIONS, message));
     }
     let (name, version) = (name.to_owned(), facts.versions.max);
-    let balancer = crate::BalancerSettings { automatic_keys: true, ..Default::default() };
+    let balancer = crate::BalancerSettings::first();
     let cluster = ClusterRecord {
         name,
         replication_factor,

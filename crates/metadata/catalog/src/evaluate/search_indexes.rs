@@ -86,7 +86,7 @@ mod tests {
     use super::*;
     use crate::SearchIndexKind::{self, Text, Vector};
     use crate::settings::APPROXIMATE_VECTOR_SEARCH;
-    use crate::{Command, SettingChange};
+    use crate::{Command, IndexSpec, IndexState, KeyKind, SettingChange};
 
     fn with_collection(versions: Versions) -> Catalog {
         let mut catalog = founded_by(versions);
@@ -126,10 +126,15 @@ mod tests {
 
     #[test]
     fn implicit_vector_indexes_end_with_the_upgrade() {
-        let mut catalog = before_segments();
-        set(&mut catalog, vectors(None)).expect("created");
-        assert_eq!(implicit_states(&catalog), [IndexState::Building]);
-        run(&mut catalog, &Command::RenewNode { node: NodeId(1), facts: facts("n1") }).expect("upgraded");
+        let mut catalog = with_collection(SUPPORTED);
+        let mut record = CollectionRecord::clone(catalog.active().next().expect("created"));
+        let mut spec = IndexSpec::new([("v".to_owned(), KeyKind::Vector)], false).with_id(record.next_index);
+        spec.options.is_implicit = true;
+        record.indexes.push((spec, IndexState::Ready));
+        let mut batch = KvBatch::default();
+        put_collection(&mut batch, &record);
+        catalog.apply(&batch).expect("applies");
+        std::sync::Arc::make_mut(&mut catalog.cluster).version = Versions::FIRST.max;
         run(&mut catalog, &Command::RaiseVersion { to: SUPPORTED.max }).expect("raised");
         assert_eq!(implicit_states(&catalog), [IndexState::Dropping]);
         set(&mut catalog, vectors(Some(false))).expect("replaced");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::versions::{ClusterVersion, SUPPORTED, Versions};
+use base::versions::{ClusterVersion, LAST_RELEASE, SUPPORTED, Versions};
 use base::{Code, CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
 use document::HashRange;
 
@@ -424,9 +424,7 @@ fn shards_that_are_no_neighbours_split_side_by_side_and_switch_together() {
     finish(&mut catalog, &[100]);
     let plan = ReshardPlan::of_splits(&record(&catalog), &[(ShardId(103), 3), (ShardId(101), 2)]);
     let command = Command::BeginReshard { collection: CollectionId(1), reshards_seen: 1, plan };
-    let mut older = catalog.clone();
-    Arc::make_mut(&mut older.cluster).version = ClusterVersion::new(22);
-    assert_eq!(run(&mut older, &command).expect_err("refused").code, Code::CANNOT_SPLIT);
+
     run(&mut catalog, &command).expect("begun");
     let part =
         |shard| record(&catalog).reshard_part(ShardId(shard)).map(|own| (own.sources, own.targets.len()));
@@ -480,40 +478,6 @@ fn a_resumed_reshard_seals_no_source_before_it_has_caught_up_again() {
     assert_eq!(record(&catalog).reshard.expect("in progress").phase, ReshardPhase::Copying);
     finish(&mut catalog, &[100]);
     assert_eq!(shards(&catalog), [101, 102]);
-}
-
-#[test]
-fn a_unique_index_needs_the_shard_key_until_all_nodes_are_upgraded() {
-    let mut catalog = three_nodes();
-    Arc::make_mut(&mut catalog.cluster).version = Versions::FIRST.max;
-    let add =
-        |index| Command::AddIndexes { collection: CollectionId(1), drops_seen: 0, indexes: vec![index] };
-    run(&mut catalog, &add(index("a_1", "a", true))).expect("a single shard can enforce it");
-    assert_eq!(
-        begin(&mut catalog, &[100], 2).expect_err("building").code,
-        Code::CONFLICTING_OPERATION_IN_PROGRESS
-    );
-    let ready = Command::IndexReady { collection: CollectionId(1), index: IndexId(1), shard: ShardId(100) };
-    run(&mut catalog, &ready).expect("ready");
-    assert_eq!(begin(&mut catalog, &[100], 2).expect_err("unique").code, Code::ILLEGAL_OPERATION);
-    assert_eq!(
-        begin(&mut catalog, &[100], 1),
-        Ok(Reply::Done),
-        "a single shard is allowed, and nothing changes"
-    );
-    let drop = Command::DropIndexes { collection: CollectionId(1), indexes: vec![IndexId(1)] };
-    run(&mut catalog, &drop).expect("dropped");
-    begin(&mut catalog, &[100], 2).expect("begun");
-    finish(&mut catalog, &[100]);
-    let add =
-        |index| Command::AddIndexes { collection: CollectionId(1), drops_seen: 1, indexes: vec![index] };
-    let refused = run(&mut catalog, &add(index("b_1", "b", true))).expect_err("refused");
-    assert_eq!(refused.code, Code::ILLEGAL_OPERATION);
-    let key = ["b", "_id"].map(|path| (path.to_owned(), KeyKind::Ascending));
-    let with_key = IndexSpec::new(key, true);
-    run(&mut catalog, &add(with_key)).expect("it has the shard key's field");
-    Arc::make_mut(&mut catalog.cluster).version = SUPPORTED.max;
-    run(&mut catalog, &add(index("b_1", "b", true))).expect("the shards ask each other");
 }
 
 #[test]
@@ -645,7 +609,7 @@ fn a_shard_with_enough_replicas_gets_no_further_one() {
 
 #[test]
 fn the_version_rises_once_every_node_supports_the_next() {
-    let version = ClusterVersion::new;
+    let version = |steps: u32| (1..steps).fold(LAST_RELEASE, |version, _| version.next());
     let supporting = |name: &str, max| NodeFacts {
         peer: name.into(),
         versions: Versions::up_to(version(max)),
@@ -673,6 +637,41 @@ fn the_version_rises_once_every_node_supports_the_next() {
     let error =
         run(&mut catalog, &Command::JoinNode { token: "n3".into(), facts: newer }).expect_err("too new");
     assert!(error.message.contains("first upgrade all nodes"), "{error}");
+}
+
+/// Three nodes of which the first runs this program, in a cluster of this version.
+fn upgraded_from(version: ClusterVersion) -> Catalog {
+    let mut catalog = three_nodes();
+    Arc::make_mut(&mut catalog.cluster).version = version;
+    for node in catalog.nodes.values_mut().skip(1) {
+        Arc::make_mut(node).facts.versions = Versions { min: ClusterVersion::FIRST, max: version };
+    }
+    catalog
+}
+
+#[test]
+fn members_that_are_down_keep_no_outdated_cluster_at_its_version() {
+    let mut catalog = upgraded_from(LAST_RELEASE.previous());
+    let last =
+        NodeFacts { versions: Versions { min: ClusterVersion::FIRST, max: LAST_RELEASE }, ..facts("n4") };
+    assert!(run(&mut catalog, &Command::JoinNode { token: "n4".into(), facts: last }).is_err());
+    let raise = Command::RaiseVersion { to: catalog.supported_version() };
+    run(&mut catalog, &raise).expect("raised");
+    assert_eq!(catalog.cluster().version, SUPPORTED.max);
+    assert_eq!(upgraded_from(LAST_RELEASE).supported_version(), LAST_RELEASE);
+}
+
+#[test]
+fn a_held_version_rises_only_when_the_hold_ends() {
+    let mut catalog = three_nodes();
+    Arc::make_mut(&mut catalog.cluster).version = LAST_RELEASE;
+    for (is_held, version) in [(true, LAST_RELEASE), (false, SUPPORTED.max)] {
+        let hold =
+            crate::SettingChange::set(crate::settings::HOLD_CLUSTER_VERSION.name, is_held).expect("a flag");
+        run(&mut catalog, &Command::ChangeSettings { changes: vec![hold] }).expect("set");
+        run(&mut catalog, &Command::RaiseVersion { to: SUPPORTED.max }).expect("accepted");
+        assert_eq!(catalog.cluster().version, version);
+    }
 }
 
 fn binary(bytes: &[u8]) -> bson::Binary {

@@ -166,12 +166,9 @@ mod tests {
     }
 
     #[test]
-    fn small_reshards_and_older_clusters_have_founders_instead_of_builders() {
-        let older = Versions::up_to(ClusterVersion::new(22));
-        for (versions, is_small, is_built) in
-            [(SUPPORTED, false, true), (SUPPORTED, true, false), (older, false, false)]
-        {
-            let target = first_target(&splitting(versions, is_small));
+    fn small_reshards_have_founders_instead_of_builders() {
+        for (is_small, is_built) in [(false, true), (true, false)] {
+            let target = first_target(&splitting(SUPPORTED, is_small));
             assert_eq!((target.is_unborn(), target.replicas[0].founder), (is_built, !is_built));
         }
     }

@@ -18,7 +18,7 @@ pub(super) fn raise_version(catalog: &Catalog, batch: &mut KvBatch, to: ClusterV
         let message = format!("{name} supports {versions} and not {to}");
         return Err(Error::new(Code::ILLEGAL_OPERATION, message));
     }
-    if let Some(version) = catalog.cluster.version.raised_to(to) {
+    if let Some(version) = catalog.cluster.version.raised_to(to).filter(|_| !catalog.is_version_held()) {
         batch.put(CLUSTER_KEY, encode(&ClusterRecord { version, ..catalog.cluster.as_ref().clone() }));
         drop_vector_indexes(catalog, batch);
     }

@@ -56,6 +56,11 @@ impl BalancerSettings {
     /// So many shards are enough for that in a larger cluster. Otherwise new nodes would make large collections split and copy all their data.
     const SPREAD_SHARDS: usize = 32;
 
+    /// Those of a new cluster.
+    pub fn first() -> BalancerSettings {
+        BalancerSettings { automatic_keys: true, ..BalancerSettings::default() }
+    }
+
     /// The size above which a shard is split, if its collection has this many shards for this many nodes with data. Every read
     /// without the shard key asks all shards, so by default a collection gets no more of them than the cluster can use.
     pub fn split_bytes_of(&self, shards: usize, nodes: usize) -> u64 {

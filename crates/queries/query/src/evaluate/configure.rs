@@ -24,7 +24,6 @@ use crate::state::{Layout, ShardIndex, ShardState};
 
 pub(super) fn change(
     state: &ShardState,
-    cx: &WriteContext,
     count: Count,
     reader: &dyn Reader,
     change: &ConfigChange,
@@ -135,7 +134,6 @@ fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::R
 
 pub(super) fn backfill(
     state: &ShardState,
-    cx: &WriteContext,
     derived: &Derived<'_>,
     reader: &dyn Reader,
     namespace: &Namespace,
@@ -200,13 +198,7 @@ fn naming(mut stop: Stop, document: &DocBuf) -> Stop {
     stop
 }
 
-pub(super) fn purge(
-    state: &ShardState,
-    cx: &WriteContext,
-    reader: &dyn Reader,
-    index: IndexId,
-    limit: usize,
-) -> Result<Evaluation, Fault> {
+pub(super) fn purge(state: &ShardState, reader: &dyn Reader, index: IndexId) -> Result<Evaluation, Fault> {
     match state.index(index).map(|index| index.state) {
         None => {
             let reply = ShardReply::Purged { done: true };

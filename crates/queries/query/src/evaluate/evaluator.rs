@@ -260,7 +260,7 @@ impl Evaluator {
         if is_logged {
             self.log(reader)?.add(cx, events, &mut batch);
         }
-        if let Some(mut state) = new_state {
+        if let Some(state) = new_state {
             // The steps of an entry share one record, which lists all open transactions.
             let is_shared = matches!(command, ShardCommand::Transaction(_))
                 && !batch.is_empty()

@@ -161,7 +161,7 @@ impl Maintainer<'_> {
     ) -> base::Result<IndexKeys> {
         match self.unique.is_none() && index.state == IndexState::Ready {
             true => index::keys(&index.spec, document.as_doc()),
-            false => self.checked_keys(allowance, index, document),
+            false => allowance.keys(&index.spec, document),
         }
     }
 
@@ -204,7 +204,7 @@ impl Maintainer<'_> {
         if self.state.has_buckets() {
             return self.fill_measurement(scratch, index, document_key, document).map(|()| 0);
         }
-        let mut keys = self.checked_keys(&mut Allowance::new(document_key), index, document)?;
+        let mut keys = Allowance::new(document_key).keys(&index.spec, document)?;
         let mut missing = SmallVec::new();
         for fields in keys.keys.drain(..) {
             let entry_key = encoding::index_entry_key(index.spec.id, &fields, document_key);

@@ -40,19 +40,13 @@ impl Suffixes {
 impl Maintainer<'_> {
     /// The key for a new document with this `_id`.
     #[inline]
-    pub(super) fn new_key(
-        &self,
-        scratch: &Scratch<'_>,
-        id: &Value<'_>,
-        cx: &WriteContext,
-        suffixes: &Suffixes,
-    ) -> storage::Result<Vec<u8>> {
+    pub(super) fn new_key(&self, id: &Value<'_>, cx: &WriteContext, suffixes: &Suffixes) -> Vec<u8> {
         let mut key = encoding::document_key(id);
         // Measurements may have equal `_id`s.
         if self.state.options.time_series.is_some() {
             key.extend_from_slice(suffixes.next(self.state, cx).as_flattened());
         }
-        Ok(key)
+        key
     }
 
     /// Inserts, replaces or removes a measurement in a shard with buckets.

@@ -367,8 +367,6 @@ pub struct WriteContext {
     pub moves_documents: bool,
     /// The node, if it evaluates outside of the shard's owner loop.
     pub apart_on: Option<NodeId>,
-    /// Whether the shard may begin to write rich index entries, because all nodes can read them.
-    pub allows_rich_entries: bool,
     /// The version of the cluster, which limits what a document and its key may be.
     pub cluster_version: ClusterVersion,
 }
@@ -555,7 +553,7 @@ fn evaluate(
             records.fences.renew();
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
         }
-        ShardCommand::Configure(change) => configure::change(state, cx, derived.count, reader, change),
+        ShardCommand::Configure(change) => configure::change(state, derived.count, reader, change),
         ShardCommand::Checkpoint(indexes, checkpoint) => {
             build::checkpoint(state, reader, indexes, checkpoint)
         }
@@ -567,9 +565,9 @@ fn evaluate(
             build::add_entries(state, &records.watches, derived, reader, piece)
         }
         ShardCommand::Backfill { namespace, index, document_keys } => {
-            configure::backfill(state, cx, derived, reader, namespace, *index, document_keys)
+            configure::backfill(state, derived, reader, namespace, *index, document_keys)
         }
-        ShardCommand::PurgeIndex { index, limit } => configure::purge(state, cx, reader, *index, *limit),
+        ShardCommand::PurgeIndex { index, .. } => configure::purge(state, reader, *index),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),
         ShardCommand::ForgetReplies { until, from } => retry::forget_replies(reader, *until, from.clone()),
         ShardCommand::Series(command) => series::evaluate(state, cx, reader, command),
@@ -585,7 +583,7 @@ fn evaluate(
         }
         ShardCommand::Probe(probe) => probe::evaluate(state, records, cx, reader, probe),
         ShardCommand::Vacate => Ok(vacate::evaluate(state, derived.count)),
-        ShardCommand::PurgeNotes { limit } => notes::purge(state, cx, reader, *limit),
+        ShardCommand::PurgeNotes { .. } => notes::purge(state, reader),
     }
 }
 

@@ -45,12 +45,7 @@ impl Changed {
 }
 
 /// Removes notes that are not needed any more.
-pub(super) fn purge(
-    state: &ShardState,
-    cx: &WriteContext,
-    reader: &dyn Reader,
-    limit: usize,
-) -> Result<Evaluation, Fault> {
+pub(super) fn purge(state: &ShardState, reader: &dyn Reader) -> Result<Evaluation, Fault> {
     if state.noting.is_some() {
         let message = "The change notes of the shard are in use and cannot be purged";
         return Ok(Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message)));

@@ -306,7 +306,7 @@ fn check_none_displaced(scratch: &Scratch<'_>) -> Result<(), Stop> {
 
 /// Writes copied documents. Their unique keys are those of the source.
 fn copying<'a>(state: &'a ShardState, namespace: &'a Namespace, commit: Timestamp) -> Maintainer<'a> {
-    Maintainer { state, namespace, commit, unique: None, locks: &NO_LOCKS, version: None }
+    Maintainer { state, namespace, commit, unique: None, locks: &NO_LOCKS }
 }
 
 /// A name for messages about duplicate keys, of which copied documents have none.

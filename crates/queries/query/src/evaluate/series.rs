@@ -164,7 +164,6 @@ fn convert(state: &ShardState, reader: &dyn Reader, limit: usize) -> Result<Eval
             commit: stored.commit,
             unique: None,
             locks: &NO_LOCKS,
-            version: None,
         };
         maintainer.stage_places(&scratch, &mut staged, &key, None, Some(&stored.document))?;
         scratch.keep(staged);

@@ -568,7 +568,7 @@ fn put_prepared(
 ) -> std::result::Result<(), Stop> {
     let namespace = Namespace::new("a", "b").expect("the names are valid");
     put(
-        &Maintainer { state, namespace: &namespace, commit, unique: None, locks: &NO_LOCKS, version: None },
+        &Maintainer { state, namespace: &namespace, commit, unique: None, locks: &NO_LOCKS },
         scratch,
         changes,
     )

@@ -177,7 +177,6 @@ impl Verifier {
             commit: Timestamp::default(),
             unique: None,
             locks: &NO_LOCKS,
-            version: None,
         };
         let (mut scratch, indexes) =
             (Scratch::new(&self.view, false), Vec::from_iter(self.lacking.indexes.iter()));

@@ -93,7 +93,7 @@ pub(super) fn evaluate(
         moves_documents: cx.moves_documents,
         moved: RefCell::default(),
     };
-    if !is_allowed(records, cx, request) {
+    if !is_allowed(records, request) {
         let lost = StatementResult::unchanged(0, Ok(Outcome::LostCandidate));
         return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Write(vec![lost]))));
     }
@@ -197,7 +197,7 @@ fn names_documents(filter: &Filter, state: &ShardState) -> bool {
 
 /// Whether the attempt still has the highest ballot of the probes for its command. Requests without a fence, such as
 /// retries of executed statements, are always allowed.
-fn is_allowed(records: &Records, cx: &WriteContext, request: &WriteRequest) -> bool {
+fn is_allowed(records: &Records, request: &WriteRequest) -> bool {
     let (Some(fence), Some(session)) = (&request.fence, request.session) else { return true };
     // After a tentative miss, the router sends the statement again to have the miss recorded.
     let is_final = request.tentative != Some(Tentative::Miss);
@@ -460,7 +460,7 @@ impl Writer<'_> {
         let id = document.as_doc().get("_id");
         let id = id.ok_or_else(|| Error::new(Code::INVALID_ID_FIELD, "The document has no '_id' value"))?;
         check_id(&id)?;
-        let key = self.maintainer.new_key(scratch, &id, self.cx, self.suffixes)?;
+        let key = self.maintainer.new_key(&id, self.cx, self.suffixes);
         self.maintainer.insert(scratch, &key, document)?;
         if !leaves || self.cx.bug == Some(super::EvaluationBug::LeavingUpsertLogged) {
             scratch.events.insert(self.maintainer.state, document);

@@ -30,29 +30,16 @@ impl Cluster {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shards_and_the_catalog_follow_the_factor_up_and_down() {
-    follow_the_factor(Versions { max: Feature::Regions.since().previous(), ..SUPPORTED }, 3).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn five_nodes_keep_five_voters_of_the_catalog_with_any_factor() {
-    follow_the_factor(SUPPORTED, 5).await;
-}
-
-/// `fewest` is the number of the catalog's voters while the factor is below five.
-async fn follow_the_factor(versions: Versions, fewest: usize) {
-    let cluster = filled(5, versions).await;
+async fn shards_follow_the_factor_up_and_down_and_five_nodes_keep_five_voters_of_the_catalog() {
+    let cluster = filled(5, SUPPORTED).await;
     cluster.balance();
     cluster.node(1).router().set_balancer(false).await.expect("stops");
-    for (factor, catalog_voters) in [(5, 5), (2, fewest), (4, fewest), (1, fewest), (3, fewest), (5, 5)] {
+    for factor in [5, 2, 4, 1, 3, 5] {
         cluster.replicate(factor).await;
         let is_witness = |node: &u32| cluster.node(*node).host().witness(cluster.shard(1)).is_some();
-        assert_eq!(
-            (1..=5).filter(is_witness).count(),
-            usize::from(factor == 2 && versions.max.has(Feature::Witnesses))
-        );
+        assert_eq!((1..=5).filter(is_witness).count(), usize::from(factor == 2));
         let copies = (1..=5).filter(|node| !cluster.keyspaces(*node).is_empty() && !is_witness(node)).count();
-        assert_eq!((copies, cluster.catalog_voters()), (factor as usize, catalog_voters));
+        assert_eq!((copies, cluster.catalog_voters()), (factor as usize, 5));
         let health = cluster.health(1).await;
         assert_eq!(health.get_str("level").ok(), Some("ok"), "{health}");
     }
@@ -98,15 +85,6 @@ async fn wrong_factors_delayed_duplicates_and_old_clusters_are_refused() {
     let duplicate = catalog::Command::SetReplicationFactor { factor: 1, changes_seen: 0 };
     let refused = first.host().catalog().expect("it serves").write(duplicate).await;
     assert_eq!(refused.expect_err("is old").code, Code::WRITE_CONFLICT);
-
-    let old =
-        Cluster::start(1, Versions { max: Feature::ReplicationChanges.since().previous(), ..SUPPORTED })
-            .await
-            .node(1);
-    assert_eq!(
-        old.router().set_replication_factor(1).await.expect_err("is old").code,
-        Code::ILLEGAL_OPERATION
-    );
 }
 
 #[tokio::test(start_paused = true)]

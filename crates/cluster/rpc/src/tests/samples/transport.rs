@@ -170,7 +170,17 @@ pub(in crate::tests) fn greetings() -> Vec<Greeting> {
         name: "one".to_owned(),
         version: "1".to_owned(),
         empty: true,
+        versions: None,
     };
     let cluster_id = Some("blue".to_owned());
-    vec![Greeting { cluster_id, node: Some(NodeId(0)), empty: false, ..empty.clone() }, empty]
+    vec![
+        Greeting {
+            cluster_id,
+            node: Some(NodeId(0)),
+            empty: false,
+            versions: Some(base::versions::Versions::FIRST),
+            ..empty.clone()
+        },
+        empty,
+    ]
 }

@@ -189,16 +189,12 @@ fn witnesses_obey_placements() {
 
 #[test]
 fn an_upgraded_cluster_gets_witnesses_only_on_request() {
-    let (mut cluster, versions) =
-        (Cluster::new(2, &[]), Versions::up_to(Feature::Witnesses.since().previous()));
-    let node = NodeFacts { versions, ..facts("n1", None) };
-    cluster.run(&Command::Found { name: "shop".into(), replication_factor: 2, node });
+    let mut cluster = Cluster::new(2, &[]);
+    cluster.run(&Command::Found { name: "shop".into(), replication_factor: 2, node: facts("n1", None) });
+    std::sync::Arc::make_mut(&mut cluster.catalog.cluster).has_witnesses = false;
     (0..2).for_each(|_| cluster.run(&join(&cluster, "")));
     create(&mut cluster, 1);
-    assert_eq!(cluster.refusal(&join(&cluster, "!")).code, Code::INVALID_OPTIONS);
-    assert_eq!(repaired(&mut cluster, |cluster| factor(cluster, 2)), "12");
-    cluster.run(&Command::RenewNode { node: NodeId(1), facts: facts("n1", None) });
-    assert_eq!(repaired(&mut cluster, |_| Command::RaiseVersion { to: SUPPORTED.max }), "12");
+    assert_eq!(balanced(&mut cluster), "12");
     assert_eq!(repaired(&mut cluster.clone(), |cluster| join(cluster, "!")), "12+4");
     assert_eq!(repaired(&mut cluster, |cluster| factor(cluster, 2)), "12+3");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::versions::{ClusterVersion, Feature, Versions};
+use base::versions::SUPPORTED;
 use base::{Code, NodeId};
 use storage::KeyRange;
 
@@ -20,7 +20,7 @@ struct Logged {
     now: Timestamp,
 }
 
-fn node(max: ClusterVersion) -> NodeFacts {
+fn node() -> NodeFacts {
     let (name, listen, peer) = ("n1".into(), "localhost:1".into(), String::new());
     NodeFacts {
         name,
@@ -30,14 +30,14 @@ fn node(max: ClusterVersion) -> NodeFacts {
         witness: false,
         protections: Default::default(),
         labels: BTreeMap::new(),
-        versions: Versions::up_to(max),
+        versions: SUPPORTED,
     }
 }
 
 impl Logged {
-    fn founded(version: ClusterVersion) -> Logged {
+    fn founded() -> Logged {
         let mut logged = Logged::default();
-        logged.run(Command::Found { name: "shop".into(), replication_factor: 1, node: node(version) });
+        logged.run(Command::Found { name: "shop".into(), replication_factor: 1, node: node() });
         logged
     }
 
@@ -101,7 +101,7 @@ fn describe(change: DefinitionChange) -> String {
 
 #[test]
 fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived() {
-    let mut logged = Logged::founded(LAST_RELEASE);
+    let mut logged = Logged::founded();
     assert_eq!(logged.create("shop", "a"), ["none to shop.a"]);
     logged.create("shop", "b");
     logged.create("other", "a");
@@ -112,7 +112,7 @@ fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived
     let drop = Command::DropDatabase { database: "shop".into(), drops_seen: 0 };
     assert_eq!(logged.run(drop.clone()), ["shop.a to none", "shop.b to none", "dropped shop"]);
     assert_eq!(logged.catalog.evaluate(&drop).expect_err("delayed").code, Code::WRITE_CONFLICT);
-    assert!(logged.run(Command::CreateArchive).is_empty(), "clients do not see it");
+    assert!(logged.run(Command::OpenArchive { database: "shop".into() }).is_empty(), "clients do not see it");
     assert_eq!(logged.catalog.active().count(), 1);
 
     assert!(logged.first().must_archive(shard));
@@ -122,25 +122,8 @@ fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived
 }
 
 #[test]
-fn history_begins_when_the_last_collection_of_an_upgraded_cluster_has_its_log() {
-    let mut logged = Logged::founded(Feature::ChangeLog.since().previous());
-    assert!(logged.create("shop", "a").is_empty());
-    assert!(logged.catalog.log_head().is_none() && logged.first().log.switch.is_unused());
-    assert_eq!(
-        logged.catalog.evaluate(&Command::CreateArchive).expect_err("old").code,
-        Code::ILLEGAL_OPERATION
-    );
-
-    logged.run(Command::RenewNode { node: NodeId(1), facts: node(Feature::ChangeLog.since()) });
-    logged.run(Command::RaiseVersion { to: Feature::ChangeLog.since() });
-    assert_eq!(logged.trimmed(), logged.now);
-    logged.switch();
-    assert_eq!(logged.trimmed(), logged.now);
-}
-
-#[test]
 fn only_the_switch_of_the_cluster_ends_the_history_of_other_collections() {
-    let mut logged = Logged::founded(LAST_RELEASE);
+    let mut logged = Logged::founded();
     logged.create("shop", "a");
     for (token, skips_change_log) in [(1, true), (2, false)] {
         let options = CollectionOptions { skips_change_log, ..CollectionOptions::default() };
@@ -164,7 +147,7 @@ fn only_the_switch_of_the_cluster_ends_the_history_of_other_collections() {
 
 #[test]
 fn a_late_report_does_not_complete_a_log_that_was_switched_again() {
-    let mut logged = Logged::founded(LAST_RELEASE);
+    let mut logged = Logged::founded();
     logged.create("shop", "a");
     let late = Command::LogStarted { collection: FIRST, switch: logged.first().log.switch };
     for is_enabled in [false, true] {
@@ -178,7 +161,7 @@ fn a_late_report_does_not_complete_a_log_that_was_switched_again() {
 
 #[test]
 fn old_records_are_trimmed() {
-    let mut logged = Logged::founded(LAST_RELEASE);
+    let mut logged = Logged::founded();
     logged.create("shop", "a");
     let until = logged.now;
     logged.create("shop", "b");
