@@ -10,8 +10,6 @@ from pymongo.errors import ExecutionTimeout
 
 Document = dict[str, Any]
 
-# The oldest cluster version from which this is tested.
-RESHARDS_VERSION = 19
 DOCUMENTS = 8_000
 TIMEOUT_S = 60
 

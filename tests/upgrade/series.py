@@ -12,7 +12,6 @@ from pymongo import MongoClient
 
 Measurement = dict[str, Any]
 
-BUCKETS_VERSION = 14
 STORED = 6_000
 CONVERSION_TIMEOUT_S = 60
 
@@ -26,8 +25,8 @@ def measurement(number: int) -> Measurement:
 class SeriesClient:
     """Works in a thread from its creation until `violations` returns."""
 
-    def __init__(self, client: "MongoClient[Measurement]", version: int) -> None:
-        options: dict[str, Any] = {"psdbSortedSources": False} if version >= BUCKETS_VERSION else {}
+    def __init__(self, client: "MongoClient[Measurement]") -> None:
+        options: dict[str, Any] = {"psdbSortedSources": False}
         self.series = client.upgrade.create_collection("series", timeseries={"timeField": "at", "metaField": "source"}, **options)
         client.admin.command("shardCollection", self.series.full_name, key={"source.rack": "hashed"}, numInitialChunks=3)
         self.series.create_index("load")

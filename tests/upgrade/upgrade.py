@@ -1,6 +1,6 @@
 """Upgrades a cluster of three nodes while clients read and write. Each node is stopped and then started with the new program.
 
-    upgrade.py --old PROGRAM --new PROGRAM [--directory D] [--seconds 60]
+    upgrade.py --old PROGRAM --new PROGRAM [--directory D] [--seconds 60] [--return]
 
 The clients, their histories and the cluster are those of the fault campaign (`tests/faults`). Its checker finds lost writes and stale
 reads in the histories. The exit code is 1 if an operation failed, if a document is in a wrong shard, or if the cluster's version is
@@ -21,7 +21,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(HERE), "faults"))
 from campaign import NAMESPACE, Round, collect, start_clients
 from cluster import Cluster, await_complete, connect, status
 from follower import Follower
-from paused_reshard import RESHARDS_VERSION, PausedReshard
+from paused_reshard import PausedReshard
 from series import SeriesClient
 from shards import chunks, shard_collection, violations
 
@@ -32,13 +32,10 @@ PAUSE_S = 3
 RESTART_TIMEOUT_S = 60
 VERSION_TIMEOUT_S = 30
 FIRST_PORT = 27801
-# Clusters of earlier versions refuse transactions and time series.
-TRANSACTIONS_VERSION = 2
-STREAMS_VERSION = 6
 STREAMS_S = 4
 
 
-def upgrade(cluster, new, client):
+def upgrade(cluster, new, client, hold=False):
     """Upgrades node by node as described in docs/operate/UPGRADING.md: each one must be complete before the next one is stopped."""
     cluster.program = new
     for number in cluster.numbers():
@@ -48,11 +45,26 @@ def upgrade(cluster, new, client):
         cluster.start(number)
         await_up(client, number)
         await_complete(client, cluster.replicas_wanted())
+        if hold and number == cluster.numbers()[0]:
+            set_hold(cluster, True)
         print(f"n{number} was upgraded in {time.monotonic() - began:.1f} s", flush=True)
         for router in cluster.numbers():
             with connect(cluster.uri([router])) as through_one:
                 use_new_collection(through_one.upgrade[f"after-n{number}-through-n{router}"])
     time.sleep(PAUSE_S)
+
+
+def set_hold(cluster, is_held):
+    with connect(cluster.uri(cluster.numbers()[:1])) as first:
+        first.admin.command("setParameter", holdClusterVersion=is_held)
+
+
+def try_and_return(cluster, new, client):
+    """Upgrades all nodes at a held version, and takes them back to the old program."""
+    old, version = cluster.program, status(client)["version"]
+    upgrade(cluster, new, client, hold=True)
+    assert status(client)["version"] == version, "the version has risen in spite of the hold"
+    upgrade(cluster, old, client)
 
 
 def use_new_collection(collection):
@@ -111,6 +123,7 @@ def main():
     arguments.add_argument("--new", required=True)
     arguments.add_argument("--directory")
     arguments.add_argument("--seconds", type=float, default=60, help="how long clients work; must be longer than the upgrade")
+    arguments.add_argument("--return", dest="returns", action="store_true", help="first upgrade at a held version, and return")
     options = arguments.parse_args()
     directory = options.directory or tempfile.mkdtemp(prefix="psdb-upgrade-")
     os.makedirs(directory, exist_ok=True)
@@ -130,23 +143,25 @@ def run(cluster, options, directory):
     await_complete(client, cluster.replicas_wanted())
     shard_collection(client, NAMESPACE)
     result = Round("upgrade", 0, upgrade, 0)
-    transactions = status(client)["version"] >= TRANSACTIONS_VERSION
-    reshard = PausedReshard(client) if status(client)["version"] >= RESHARDS_VERSION else None
-    series = SeriesClient(client, status(client)["version"]) if transactions else None
-    clients = start_clients(cluster, None, directory, "upgrade", options.seconds, None, transactions=transactions)
+    reshard, series = PausedReshard(client), SeriesClient(client)
+    clients = start_clients(cluster, None, directory, "upgrade", options.seconds * (3 if options.returns else 1), None, transactions=True)
+    if options.returns:
+        try_and_return(cluster, os.path.abspath(options.new), client)
     upgrade(cluster, os.path.abspath(options.new), client)
+    if options.returns:
+        set_hold(cluster, False)
     is_covered = all(process.poll() is None for process, _ in clients)
     collect(clients, result)
     await_complete(client, cluster.replicas_wanted())
     version, result.violations = await_version(client)
-    result.violations += reshard.violations() if reshard else []
-    result.violations += violations(client, NAMESPACE) + (series.violations() if series else [])
+    result.violations += reshard.violations()
+    result.violations += violations(client, NAMESPACE) + series.violations()
     if not is_covered:
         result.violations.append("the clients ended before the upgrade: use more --seconds")
     result.description = f"the cluster is at version {version}"
     result.show()
     failed = len(result.failed) + len(result.violations)
-    return failed + (follow_clients(cluster, client, directory) if version >= STREAMS_VERSION else 0)
+    return failed + follow_clients(cluster, client, directory)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 //! What nodes ask each other about their copies of shards: for repairs, for scrubs, and for the cluster's health.
 //!
 //! Always holds: an answer says what the node has now, needs no quorum, and changes no data. Only the news of a damaged
-//! leader wakes a quiesced group. Since the cluster's version 4.
+//! leader wakes a quiesced group.
 
 use std::sync::Arc;
 use std::time::Duration;

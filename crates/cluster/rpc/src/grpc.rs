@@ -22,13 +22,13 @@ pub(crate) const BEAT: &str = "/psdb.Peer/Beat";
 pub(crate) const INSTALL_SNAPSHOT: &str = "/psdb.Peer/InstallSnapshot";
 /// Adds a node to the cluster.
 pub(crate) const JOIN: &str = "/psdb.Peer/Join";
-/// Adds a node in place of one that cannot use its data directory. Since version 4.
+/// Adds a node in place of one that cannot use its data directory.
 pub(crate) const REPLACE: &str = "/psdb.Peer/Replace";
 /// Asks the callee to identify itself.
 pub(crate) const GREET: &str = "/psdb.Peer/Greet";
 /// Tells the callee where the caller is.
 pub(crate) const INTRODUCE: &str = "/psdb.Peer/Introduce";
-/// Carries the bytes of a connection between the caller and a third node. Since version 17.
+/// Carries the bytes of a connection between the caller and a third node.
 pub(crate) const RELAY: &str = "/psdb.Peer/Relay";
 
 /// The client of the service.

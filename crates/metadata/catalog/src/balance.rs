@@ -91,7 +91,7 @@ pub struct Observed {
     pub gathered: Vec<CollectionId>,
     /// Collections whose primaries stayed together until a moment ago.
     pub spreading: BTreeSet<CollectionId>,
-    /// The CPU time of nodes and shards. It is empty before cluster version 23.
+    /// The CPU time of nodes and shards.
     pub cpu: CpuLoad,
 }
 

@@ -103,7 +103,7 @@ pub enum Command {
         replica: ReplicaId,
     },
     /// Like `ReplicaGone`, for a replica that has seen its shard closed and without commit records. The other replicas can be removed
-    /// from now on. Since the cluster's version 2.
+    /// from now on.
     ClosedReplicaGone {
         /// The shard.
         shard: ShardId,
@@ -125,7 +125,7 @@ pub enum Command {
         /// The node.
         node: NodeId,
     },
-    /// The same for all of these nodes, or for none. So no replica moves from one of them to another. Since cluster version 23.
+    /// The same for all of these nodes, or for none. So no replica moves from one of them to another.
     DrainNodes {
         /// The nodes.
         nodes: Vec<NodeId>,
@@ -171,20 +171,20 @@ pub enum Command {
         /// Whether its disk has no room for background work.
         lacks_space: bool,
     },
-    /// Records whether a node is slow. Fails with `NodeNotFound` when it is not in the cluster. Since the cluster's version 17.
+    /// Records whether a node is slow. Fails with `NodeNotFound` when it is not in the cluster.
     MarkSlow {
         /// The node.
         node: NodeId,
         /// `None` if it is well again.
         slow: Option<crate::Slowness>,
     },
-    /// Sets the weights of nodes, in percent. Fails with `NodeNotFound` when one is not in the cluster. Since the cluster's version 23.
+    /// Sets the weights of nodes, in percent. Fails with `NodeNotFound` when one is not in the cluster.
     WeighNodes {
         /// Each node with its weight.
         weights: Vec<(NodeId, u32)>,
     },
     /// Starts to split a collection for its load, in place of an earlier such split that is still copying. Returns and fails like
-    /// [`Command::BeginReshard`]. Since the cluster's version 23.
+    /// [`Command::BeginReshard`].
     SplitForLoad {
         /// The collection.
         collection: CollectionId,
@@ -195,7 +195,7 @@ pub enum Command {
         key: Option<(String, String)>,
     },
     /// Chooses a placement key or `_id`, which a reshard must then apply. Fails with `IllegalOperation` (20) if the collection can have
-    /// none, and with `WriteConflict` unless the choice has the next number. Since the cluster's version 18.
+    /// none, and with `WriteConflict` unless the choice has the next number.
     ChooseKey {
         /// The collection.
         collection: CollectionId,
@@ -254,7 +254,7 @@ pub enum Command {
     },
     /// Places, moves or removes the witness of a shard. Has no effect if this was already done. Fails with `ShardNotFound`, with
     /// `WriteConflict` if the witness has moved since the proposer read the catalog, and with `IllegalOperation` if the result would not suit
-    /// the shard. Since the cluster's version 25.
+    /// the shard.
     MoveWitness {
         /// The shard.
         shard: ShardId,
@@ -468,7 +468,7 @@ pub enum Command {
         /// The sessions, each with its latest transaction number.
         sessions: SessionNumbers,
     },
-    /// Prepares [`crate::confinement::Confinement::open_archive_of`]. Since the cluster's version 20, as the next one.
+    /// Prepares [`crate::confinement::Confinement::open_archive_of`].
     OpenArchive {
         /// The database.
         database: String,
@@ -491,7 +491,7 @@ pub enum Command {
         shard: ShardId,
         /// The time of its newest event.
         newest: Option<Timestamp>,
-        /// The key of its archive. Since the cluster's version 17.
+        /// The key of its archive.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         area: Option<String>,
     },
@@ -500,7 +500,7 @@ pub enum Command {
         /// The time up to which records are old.
         until: Timestamp,
     },
-    /// A command of a client. Collections that it drops are kept, unless they are young and small. Since the cluster's version 19, as the next two.
+    /// A command of a client. Collections that it drops are kept, unless they are young and small.
     Stamped {
         /// Its statement.
         stamp: Stamp,
@@ -518,7 +518,7 @@ pub enum Command {
         /// The time of its drop.
         dropped: Timestamp,
     },
-    /// Closes the shards of collections until their next revision. Fails like `ChangeOptions`. Since the cluster's version 21, as the next two.
+    /// Closes the shards of collections until their next revision. Fails like `ChangeOptions`.
     FenceCollections {
         /// Each with the version of its last revision when the proposer read the catalog.
         collections: Vec<(CollectionId, Epoch)>,
@@ -597,12 +597,12 @@ pub struct Sharding {
 /// The steps of a reshard. See `reshard`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ReshardStep {
-    /// The group of an unborn target has its voters. Since the cluster's version 23.
+    /// The group of an unborn target has its voters.
     Born {
         /// The target.
         target: ShardId,
     },
-    /// A new shard replaces an unborn target. Since the cluster's version 23.
+    /// A new shard replaces an unborn target.
     Rebuild {
         /// The target.
         target: ShardId,

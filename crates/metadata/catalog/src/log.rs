@@ -48,7 +48,7 @@ pub struct LogRecord {
     pub wall_ms: i64,
     /// The changes, in the order in which readers see them.
     pub changes: Vec<DefinitionChange>,
-    /// The statement of the command. Since the cluster's version 21, as the next two.
+    /// The statement of the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,
     /// The views that it has created or dropped.

@@ -47,7 +47,7 @@ pub struct CollectionOptions {
     /// Whether writes have no events (`psdbChangeLog: false`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_change_log: bool,
-    /// The compressor of its blocks, instead of the cluster's (`storageEngine`). Since the cluster's version 22.
+    /// The compressor of its blocks, instead of the cluster's (`storageEngine`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compressor: Option<CompressorName>,
 }

@@ -170,7 +170,7 @@ pub struct NodeFacts {
     /// Whether it has replicas of shards. A node can be only a router.
     #[serde(default = "yes")]
     pub storage: bool,
-    /// Whether it is only a witness. It then has no `storage`. This never changes. Since cluster version 25.
+    /// Whether it is only a witness. It then has no `storage`. This never changes.
     #[serde(default, skip_serializing_if = "is_false")]
     pub witness: bool,
     /// Its location (zone, rack) in the operator's terms.
@@ -538,7 +538,7 @@ pub struct Birth {
     pub since: Epoch,
     /// The shards that they replaced.
     pub sources: Vec<ShardId>,
-    /// The groups of the reshard, if it had several. Since cluster version 23.
+    /// The groups of the reshard, if it had several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<ReshardGroup>,
     /// The shard key of the sources.

@@ -314,7 +314,7 @@ pub struct TransactionEvents {
     /// Each with its number in the whole transaction. Without any, the shard derives them from the changed documents.
     #[n(1)]
     pub events: Vec<(u64, PendingEvent)>,
-    /// The stamp of the events that the shard makes itself. Since the cluster's version 19.
+    /// The stamp of the events that the shard makes itself.
     #[n(2)]
     pub stamp: Option<Stamp>,
 }

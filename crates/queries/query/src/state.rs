@@ -41,7 +41,7 @@ pub struct ShardState {
     pub shard_key: ShardKey,
     /// Whether the shard is sealed: it does not serve clients, because other shards are about to replace it, or it was dropped.
     pub sealed: bool,
-    /// Whether it was replaced, has deleted its documents and indexes, and stays only for its change log. Since cluster version 23.
+    /// Whether it was replaced, has deleted its documents and indexes, and stays only for its change log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_vacated: bool,
     /// The reshard for which the shard writes change notes.

@@ -146,10 +146,10 @@ pub enum TransactionStep {
     /// To the anchor: all other shards know that it has committed the transaction.
     #[n(4)]
     Forget,
-    /// To any shard, also between statements: stages what the router has kept for it. From cluster version 9 on.
+    /// To any shard, also between statements: stages what the router has kept for it.
     #[n(5)]
     Stage,
-    /// To a shard that has staged a committed transaction: waits until others can write its documents. From cluster version 9 on.
+    /// To a shard that has staged a committed transaction: waits until others can write its documents.
     #[n(6)]
     Finish,
 }
@@ -211,7 +211,7 @@ pub struct Retried {
     /// What each of them did.
     #[n(3)]
     pub outcome: RetriedOutcome,
-    /// Of a move whose document was searched in several shards: their permissions. From cluster version 26 on.
+    /// Of a move whose document was searched in several shards: their permissions.
     #[n(4)]
     pub fences: Option<Vec<(ShardId, Fence)>>,
 }
@@ -230,7 +230,7 @@ pub enum RetriedOutcome {
     /// version 3 on.
     #[n(2)]
     Upserted(#[n(0)] DocBuf, #[n(1)] Option<DocBuf>),
-    /// Each statement has an outcome of its own, which only its shard records. From cluster version 12 on.
+    /// Each statement has an outcome of its own, which only its shard records.
     #[n(3)]
     Each(#[n(0)] Vec<RunPart>),
 }

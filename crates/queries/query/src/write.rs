@@ -66,7 +66,7 @@ pub enum UpdateSpec {
     /// The stages of an aggregation pipeline.
     #[n(1)]
     Pipeline(#[n(0)] Vec<DocBuf>),
-    /// Edits that an undo takes back. Since the cluster's version 19.
+    /// Edits that an undo takes back.
     #[n(2)]
     Revert(#[n(0)] Vec<Edit>),
 }

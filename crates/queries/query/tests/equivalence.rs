@@ -79,6 +79,9 @@ impl Collection {
             shard.write(request(vec![insert_op(&tree(&generator.document(number)))]));
         }
         shard.check_runs();
+        if generator.one_in(6) {
+            shard.age_wildcards();
+        }
         let encode = |document: &Document| DocBuf::encode(document).expect("encodes");
         Collection { documents: shard.documents().iter().map(encode).collect(), shard, indexes }
     }

@@ -78,7 +78,7 @@ pub struct CollectionStats {
     /// Bytes on disk, of documents and indexes.
     #[n(2)]
     pub storage_bytes: u64,
-    /// The name of each index and its part of these bytes. Before the cluster's version 22, an estimate without compression.
+    /// The name of each index and its part of these bytes.
     #[n(3)]
     pub indexes: Vec<(String, u64)>,
     /// The number of shards.
@@ -99,7 +99,7 @@ pub struct CollectionStats {
     /// Its derived columns, if it has any. They are not in `storage_bytes`.
     #[n(9)]
     pub columns: Option<columns::derived::ColumnStats>,
-    /// The compressor of its new blocks. Since the cluster's version 22.
+    /// The compressor of its new blocks.
     #[n(13)]
     pub compressor: Option<String>,
 }

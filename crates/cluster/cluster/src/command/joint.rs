@@ -1,6 +1,5 @@
 //! Commands that do the work of several in one request: in several shards that one node leads, or for several statements.
 //!
-//! They are sent from cluster version 6 on.
 
 use base::{Epoch, LogIndex, ShardId};
 use bson::Bson;
@@ -55,10 +54,10 @@ pub enum JointWork {
         #[n(1)]
         found: Vec<Found>,
     },
-    /// Evaluates one shard's part of a run in the run's transaction. From cluster version 12 on.
+    /// Evaluates one shard's part of a run in the run's transaction.
     #[n(10)]
     Run(#[n(0)] RunCommand),
-    /// Like `Seek` for one statement outside of transactions, which may have a sort. From cluster version 12 on.
+    /// Like `Seek` for one statement outside of transactions, which may have a sort.
     #[n(11)]
     SeekOne(#[n(0)] SeekCommand),
 }

@@ -44,10 +44,10 @@ pub struct WriteCommand {
     /// The ids of the statements, which identify them in a retry. Empty means 0, 1, 2, ...
     #[n(3)]
     pub statement_ids: Vec<i32>,
-    /// Whether the reply counts the documents of each statement. Since the cluster's version 2.
+    /// Whether the reply counts the documents of each statement.
     #[cbor(n(10), default)]
     pub counts: bool,
-    /// Whether its transaction goes on after a statement has failed, as that of an undo does. Since the cluster's version 19.
+    /// Whether its transaction goes on after a statement has failed, as that of an undo does.
     #[n(11)]
     pub tolerance: Option<Tolerance>,
     /// If the client may retry the command: the positions of the inserts whose `_id` this node has generated, in ascending order.
@@ -345,7 +345,7 @@ pub struct ScanCommand {
     #[n(11)]
     pub stages: Option<Vec<query::tree::StageSpec>>,
     /// Further shards that are read as one with this one, in the order of their hashes, each with the version of the shard map by
-    /// which it was routed. From cluster version 5 on.
+    /// which it was routed.
     #[n(12)]
     pub others: Option<Vec<(base::ShardId, base::Epoch)>>,
 }
@@ -516,7 +516,7 @@ pub enum ExplainCommand {
     /// An aggregation.
     #[n(1)]
     Aggregate(#[n(0)] AggregateCommand),
-    /// A count. Since the cluster's version 2, as the following.
+    /// A count.
     #[n(2)]
     Count(#[n(0)] CountCommand),
     /// A statement that updates or deletes documents.

@@ -48,7 +48,7 @@ pub enum SeekReply {
         found: Option<(Bytes, Bytes)>,
     },
     /// In a transaction, whose shards need no permission: the sort key and the document key of the best match in this shard.
-    /// Since the cluster's version 2.
+
     #[n(3)]
     Found(
         #[cbor(

@@ -199,7 +199,7 @@ pub struct Found {
     /// The `_id` of the document that an upsert inserts.
     #[cbor(n(2), with = "document::cbor")]
     pub upsert_id: Option<Bson>,
-    /// The refusal after which the router searches again. Since the cluster's version 16.
+    /// The refusal after which the router searches again.
     #[n(3)]
     pub tentative: Option<query::evaluate::Tentative>,
 }

@@ -100,11 +100,11 @@ pub struct ReadTime {
     /// The nodes that did not answer when the time was chosen. Their clocks may have been ahead of it.
     #[n(1)]
     pub silent: Vec<NodeId>,
-    /// The nodes that have promised the time. `None` if there is none, as before cluster version 10.
+    /// The nodes that have promised the time. `None` if there is none.
     #[n(2)]
     pub promised: Option<Vec<NodeId>>,
     /// If the router has not read the catalog at this time: the nodes that have confirmed it. All others count as silent, because
-    /// they may have replicas that the router does not know of. From cluster version 16 on.
+    /// they may have replicas that the router does not know of.
     #[n(3)]
     pub confirmed: Option<Vec<NodeId>>,
     /// Which collections it can read without the catalog's leader.

@@ -1,4 +1,4 @@
-//! What a router with change streams asks other nodes. Since the cluster's version 6.
+//! What a router with change streams asks other nodes.
 
 use base::{BootId, CollectionId, LogIndex, ShardId};
 use minicbor::{Decode, Encode};

@@ -65,7 +65,7 @@ pub enum ClientRequest {
     /// Keeps these sessions from expiring.
     #[n(10)]
     RefreshSessions(#[n(0)] Vec<SessionId>),
-    /// Lists the statistics of query shapes. From cluster version 12 on.
+    /// Lists the statistics of query shapes.
     #[n(11)]
     ListQueryShapes {
         /// The full name of a collection. `None` for all.
@@ -75,7 +75,7 @@ pub enum ClientRequest {
         #[n(1)]
         period_s: u32,
     },
-    /// Lists the errors by collection and code. From cluster version 14 on, like the next three.
+    /// Lists the errors by collection and code.
     #[n(20)]
     ListErrors {
         /// How far to look back, in seconds.

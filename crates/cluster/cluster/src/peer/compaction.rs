@@ -1,4 +1,4 @@
-//! The messages of `compact`. Since the cluster's version 8.
+//! The messages of `compact`.
 
 use base::CollectionId;
 use minicbor::{Decode, Encode};

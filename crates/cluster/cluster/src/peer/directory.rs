@@ -1,4 +1,4 @@
-//! The messages of the key directory (`docs/decisions/069-key-directory.md`). Since the cluster's version 12.
+//! The messages of the key directory (`docs/decisions/069-key-directory.md`).
 
 use base::{BootId, Epoch, IndexId, NodeId, RequestId, SessionId, ShardId, Term};
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub enum DirectoryCommand {
     /// A page of the sessions that have retry records, and where it begins.
     #[n(4)]
     Sessions(#[cbor(n(0), with = "base::cbor::bytes")] Bytes),
-    /// Names a sealed source to a target that does not serve yet. Since the cluster's version 23.
+    /// Names a sealed source to a target that does not serve yet.
     #[n(5)]
     Succeed(#[n(0)] Predecessor),
 }

@@ -24,10 +24,10 @@ pub struct NodeReport {
     /// Those in the shards that it leads, if there are any .
     #[n(5)]
     pub omissions: Option<Vec<IndexOmissions>>,
-    /// The nodes that it reaches only through another one, each with that relay. Since the cluster's version 17.
+    /// The nodes that it reaches only through another one, each with that relay.
     #[n(6)]
     pub relayed: Option<Vec<(NodeId, NodeId)>>,
-    /// The nodes to which it has no connection. Programs before the cluster's version 20 neither send nor read this field and the next ones.
+    /// The nodes to which it has no connection.
     #[n(7)]
     pub unreachable: Option<Vec<NodeId>>,
     /// Whether its disk is also too full for the entries of primaries on other nodes.
@@ -122,7 +122,7 @@ pub struct PrimaryReport {
     /// the cluster's version 4.
     #[n(6)]
     pub acknowledged: Option<Vec<(ReplicaId, NodeId, LogIndex)>>,
-    /// The witness among the voters, its node, and whether it is up to date. Since the cluster's version 25.
+    /// The witness among the voters, its node, and whether it is up to date.
     #[n(7)]
     pub witness: Option<(ReplicaId, NodeId, bool)>,
 }

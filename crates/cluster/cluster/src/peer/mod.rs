@@ -92,7 +92,7 @@ pub enum PeerRequest {
     /// The load and size of the shards that the node leads, for the balancer.
     #[n(6)]
     Loads,
-    /// Asks the catalog's leader what its balancer thinks. The reply is a `Status`. Since the cluster's version 23.
+    /// Asks the catalog's leader what its balancer thinks. The reply is a `Status`.
     #[n(110)]
     Balancer {
         /// Whether its `proposals` are wanted, which take a survey, or the outlook of its last round.
@@ -109,14 +109,14 @@ pub enum PeerRequest {
         #[n(1)]
         to: NodeId,
     },
-    /// Lists or cancels the operations of the node's clients. Since the cluster's version 2.
+    /// Lists or cancels the operations of the node's clients.
     #[n(8)]
     ClientOperations(#[n(0)] ClientRequest),
-    /// Opens a time for snapshot reads, or keeps it open for longer. Since the cluster's version 2.
+    /// Opens a time for snapshot reads, or keeps it open for longer.
     #[n(9)]
     OpenReadTime(#[n(0)] Timestamp),
     /// Asks the node of the primary of a shard, or of the catalog, for the index of the last entry up to this time. No such
-    /// entry follows. Since the cluster's version 2.
+    /// entry follows.
     #[n(10)]
     CloseShard {
         /// The shard.
@@ -126,7 +126,7 @@ pub enum PeerRequest {
         #[n(1)]
         at: ReadTime,
     },
-    /// Asks for read leases of shards that the node leads. Since the cluster's version 12.
+    /// Asks for read leases of shards that the node leads.
     #[n(40)]
     ReadLeases {
         /// The shards.
@@ -136,32 +136,32 @@ pub enum PeerRequest {
         #[n(1)]
         entries_max: u64,
     },
-    /// How often reads have used the indexes of the node's followers of a collection. Since the cluster's version 12.
+    /// How often reads have used the indexes of the node's followers of a collection.
     #[n(41)]
     FollowerIndexUses(#[n(0)] base::CollectionId),
-    /// The node's report for the health of the cluster. Since the cluster's version 2.
+    /// The node's report for the health of the cluster.
     #[n(11)]
     Health,
     /// Coordinates one attempt at a write, one at a time with those that want the same documents. Its shard only names the
-    /// collection. From cluster version 12 on.
+    /// collection.
     #[n(60)]
     Queued(#[n(0)] Box<RemoteOperation>),
-    /// About the copies that the node has. Since the cluster's version 4.
+    /// About the copies that the node has.
     #[n(12)]
     Copies(#[n(0)] CopyRequest),
-    /// How far the node's replicas are closed. Since the cluster's version 6.
+    /// How far the node's replicas are closed.
     #[n(13)]
     Report(#[n(0)] ReportRequest),
-    /// Reads change logs of the node's replicas. Since the cluster's version 6.
+    /// Reads change logs of the node's replicas.
     #[n(14)]
     ReadLogs(#[n(0)] ShardReads),
-    /// Compacts the node's replicas of a collection. Since the cluster's version 8.
+    /// Compacts the node's replicas of a collection.
     #[n(20)]
     Compact(#[n(0)] CompactRequest),
-    /// Keeps the snapshot of a large transaction, and asks whether the node runs it. Since the cluster's version 9.
+    /// Keeps the snapshot of a large transaction, and asks whether the node runs it.
     #[n(15)]
     HoldTransaction(#[n(0)] query::staged::Owner),
-    /// Asks a router whether its transactions are still open. Since the cluster's version 12.
+    /// Asks a router whether its transactions are still open.
     #[n(30)]
     Liveness {
         /// The transactions.
@@ -171,37 +171,37 @@ pub enum PeerRequest {
         #[n(1)]
         wait_ms: u16,
     },
-    /// Asks for the node's wall clock. Since the cluster's version 11.
+    /// Asks for the node's wall clock.
     #[n(23)]
     WallClock,
-    /// Asks for a table of the key directory that the node no longer answers from. Since the cluster's version 23.
+    /// Asks for a table of the key directory that the node no longer answers from.
     #[n(45)]
     DirectoryTable(#[n(0)] Box<TableRequest>),
-    /// Whether the node's replica of a shard is still building a search index. Since the cluster's version 13.
+    /// Whether the node's replica of a shard is still building a search index.
     #[n(70)]
     IsBuilding(#[n(0)] ShardId),
-    /// Like `OpenReadTime`, for a single operation (`replica::Lifetime::Brief`). Since the cluster's version 16.
+    /// Like `OpenReadTime`, for a single operation (`replica::Lifetime::Brief`).
     #[n(71)]
     OpenBriefTime(#[n(0)] Timestamp),
-    /// Asks a voter of the catalog for its position after this time. Since the cluster's version 16.
+    /// Asks a voter of the catalog for its position after this time.
     #[n(72)]
     CatalogPosition(#[n(0)] Timestamp),
-    /// The same for a time that is still ahead, which the voter promises. Since the cluster's version 17.
+    /// The same for a time that is still ahead, which the voter promises.
     #[n(73)]
     CatalogPromise(#[n(0)] Timestamp),
-    /// Asks for an error that the node has kept out of the catalog. Since the cluster's version 20.
+    /// Asks for an error that the node has kept out of the catalog.
     #[n(90)]
     WithheldError(#[n(0)] FailedWork),
-    /// Reads a source of a reshard for the builder of a target. Since the cluster's version 23.
+    /// Reads a source of a reshard for the builder of a target.
     #[n(100)]
     SourcePage(#[n(0)] SourcePageRequest),
-    /// Asks how far the node is with the targets that it builds, after their scan. Since the cluster's version 23.
+    /// Asks how far the node is with the targets that it builds, after their scan.
     #[n(101)]
     BirthProgress(#[n(0)] BirthProgressRequest),
-    /// Brings the node's copy of the catalog up to date, and asks for its index. Since the cluster's version 21.
+    /// Brings the node's copy of the catalog up to date, and asks for its index.
     #[n(91)]
     RefreshCatalog,
-    /// Asks whether the node's disk works. Since the cluster's version 25.
+    /// Asks whether the node's disk works.
     #[n(125)]
     LogWriteAge,
 }
@@ -245,19 +245,19 @@ pub struct RemoteOperation {
     /// Whether documents are written without being validated.
     #[cbor(n(10), default)]
     pub bypasses_validator: bool,
-    /// The time at which a read sees the shard. `None` for the current state. Since the cluster's version 2.
+    /// The time at which a read sees the shard. `None` for the current state.
     #[n(11)]
     pub at: Option<ReadTime>,
-    /// In a transaction: what it has written to the shard. Since the cluster's version 2.
+    /// In a transaction: what it has written to the shard.
     #[n(12)]
     pub written: Option<Written>,
-    /// For how many microseconds the command has waited for open transactions. Since the cluster's version 12.
+    /// For how many microseconds the command has waited for open transactions.
     #[n(30)]
     pub lock_wait_us: Option<u64>,
-    /// The time at which a primary closes its shard before it reads. Since the cluster's version 11.
+    /// The time at which a primary closes its shard before it reads.
     #[n(13)]
     pub cutoff: Option<Timestamp>,
-    /// The stamp of what it writes. Since the cluster's version 19.
+    /// The stamp of what it writes.
     #[n(14)]
     pub stamp: Option<Stamp>,
 }
@@ -335,37 +335,37 @@ pub enum Operation {
     /// A batch of documents for a target of a reshard, copied from a source.
     #[n(12)]
     Receive(#[n(0)] query::evaluate::Batch),
-    /// Waits until this many replicas have everything that the shard has committed before. Since the cluster's version 2.
+    /// Waits until this many replicas have everything that the shard has committed before.
     #[n(13)]
     AwaitCopies(#[n(0)] usize),
     /// The documents that share a key of an index.
     #[n(14)]
     FindDuplicates(#[n(0)] base::IndexId),
-    /// A step at the end of a transaction. Since the cluster's version 2.
+    /// A step at the end of a transaction.
     #[n(15)]
     Transaction(#[n(0)] TransactionStep),
-    /// Which keys of global unique indexes the shard has. Since the cluster's version 2.
+    /// Which keys of global unique indexes the shard has.
     #[n(16)]
     CheckKeys(#[n(0)] query::evaluate::KeyCheck),
-    /// Removes the oldest records of the shard's change logs. Since the cluster's version 6.
+    /// Removes the oldest records of the shard's change logs.
     #[n(17)]
     TrimLogs(#[n(0)] query::change_log::TrimLimits),
-    /// To the archive: records of the log of an ended shard. Since the cluster's version 6.
+    /// To the archive: records of the log of an ended shard.
     #[n(18)]
     Archive(#[n(0)] Box<query::change_log::ArchiveBatch>),
-    /// Since the cluster's version 6.
+    /// A step of a command that a node executes in several of its shards at once.
     #[n(20)]
     Joint(#[n(0)] Box<crate::command::JointCommand>),
-    /// Since the cluster's version 12.
+    /// To a shard of the key directory.
     #[n(30)]
     Directory(#[n(0)] DirectoryCommand),
-    /// Since the cluster's version 13.
+    /// A step of a search in segments.
     #[n(70)]
     Search(#[n(0)] Box<SearchCommand>),
-    /// The hashes of values of a placement key that another shard is about to have. Since the cluster's version 18.
+    /// The hashes of values of a placement key that another shard is about to have.
     #[n(71)]
     NoteStrays(#[n(0)] Vec<u64>),
-    /// A page of the stored documents, also of a kept collection. Since the cluster's version 21.
+    /// A page of the stored documents, also of a kept collection.
     #[n(72)]
     ReadStored {
         /// The key of the last document of the previous page.
@@ -490,7 +490,7 @@ pub enum PeerReply {
     /// To `Liveness`, in the order of its transactions.
     #[n(30)]
     Liveness(#[n(0)] Vec<Liveness>),
-    /// To `OpenReadTime`: the node has opened the time, and promised it. From cluster version 10 on.
+    /// To `OpenReadTime`: the node has opened the time, and promised it.
     #[n(11)]
     Promised,
     /// Milliseconds since 1970.
@@ -502,7 +502,7 @@ pub enum PeerReply {
     /// To `CatalogPosition`.
     #[n(72)]
     Position(#[n(0)] replica::Position),
-    /// Like `Promised`, with the last index of the node's log of the catalog. Since the cluster's version 17.
+    /// Like `Promised`, with the last index of the node's log of the catalog.
     #[n(73)]
     PromisedAfter(#[n(0)] LogIndex),
     /// How many milliseconds ago the last completed write of the node's Raft log began.
@@ -520,7 +520,7 @@ pub struct Executed {
     /// The index that the replica had applied when it replied.
     #[n(1)]
     pub applied: LogIndex,
-    /// What the operation has written in its transaction. Since the cluster's version 2.
+    /// What the operation has written in its transaction.
     #[n(2)]
     pub written: Option<Written>,
     /// See [`RemoteOperation::lock_wait_us`]. It includes this operation.
@@ -529,7 +529,7 @@ pub struct Executed {
     /// Its plans and what they have examined. `None` if it has none, or if the node does not report them.
     #[n(3)]
     pub plans: Option<PlanStatistics>,
-    /// The time of its newest event. Since the cluster's version 6.
+    /// The time of its newest event.
     #[n(4)]
     pub event_time: Option<Timestamp>,
 }

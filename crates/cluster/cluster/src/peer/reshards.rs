@@ -1,4 +1,4 @@
-//! How the builder of a reshard's target reads the scan of a source (`controller::copy_shard`). Since the cluster's version 23.
+//! How the builder of a reshard's target reads the scan of a source (`controller::copy_shard`).
 //!
 //! Always holds: a request names its position, so it may be repeated, and may go to a later primary.
 

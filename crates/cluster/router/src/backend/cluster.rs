@@ -21,7 +21,7 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn set_balancer(&self, enabled: bool) -> BoxFuture<'_, Result<()>>;
     /// Returns a sentence for each change that the balancer would make.
     fn explain_balancer(&self) -> BoxFuture<'_, Result<Vec<String>>>;
-    /// `None` if the catalog's leader does not answer, and before cluster version 23.
+    /// `None` if the catalog's leader does not answer.
     fn balancer_outlook(&self) -> BoxFuture<'_, Option<Outlook>>;
     /// What the balancer on this node wants to know before it splits these collections.
     fn key_questions(&self) -> Vec<(Arc<CollectionRecord>, KeyQuestion)>;

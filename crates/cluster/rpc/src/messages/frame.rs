@@ -32,7 +32,7 @@ pub(crate) struct Frame {
     /// The numbers of requests that the caller cancels. From the caller only.
     #[cbor(n(5), default)]
     pub(crate) cancelled: Vec<u64>,
-    /// The number of writes to the sender's Raft log (`replica::history`). From the caller only. Since version 4.
+    /// The number of writes to the sender's Raft log (`replica::history`). From the caller only.
     #[n(6)]
     pub(crate) writes: Option<u64>,
     /// The count of the last of these writes that had Raft entries. Since version 27.

@@ -46,7 +46,7 @@ pub(crate) struct Hello {
     /// The node that the sender expects to reach.
     #[n(4)]
     pub(crate) to: NodeId,
-    /// The history of the sender's data directory. This and the following fields are for `fence`. Since version 4.
+    /// The history of the sender's data directory. This and the following fields are for `fence`.
     #[n(8)]
     pub(crate) history: Option<History>,
     /// The newest mark of the receiver that the sender has seen.
@@ -55,7 +55,7 @@ pub(crate) struct Hello {
     /// The recoveries in the sender's catalog, if it has a catalog.
     #[n(10)]
     pub(crate) recoveries: Option<Vec<i64>>,
-    /// The sender's wall clock and times of expiry, in a stream of frames. Since version 11.
+    /// The sender's wall clock and times of expiry, in a stream of frames.
     #[n(11)]
     pub(crate) clocks: Option<base::clock_filter::ClockState>,
     /// The histories of the other nodes, also of former ones, as far as the sender knows them. Since version 27.

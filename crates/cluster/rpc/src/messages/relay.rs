@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::hello::Hello;
 
-/// A piece of the connection. The relay cannot read it, because the two ends have TLS of their own. Since version 17.
+/// A piece of the connection. The relay cannot read it, because the two ends have TLS of their own.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct Relayed {

@@ -23,7 +23,7 @@ pub(crate) enum SnapshotPart {
         clock: Timestamp,
         #[n(2)]
         header: SnapshotHeader,
-        /// It decides the slot of the stream. Older nodes neither send nor read this field and the next.
+        /// It decides the slot of the stream.
         #[n(3)]
         priority: Option<Priority>,
         /// Whether it needs no slot of a snapshot, because it only asks for the position or withdraws the snapshot.
@@ -40,7 +40,7 @@ pub(crate) enum SnapshotPart {
         #[n(0)]
         chunks: u64,
     },
-    /// In place of chunks and the end: asks for the receiver's position. Since version 22.
+    /// In place of chunks and the end: asks for the receiver's position.
     #[n(3)]
     Ask,
 }

@@ -25,7 +25,7 @@ pub struct ShardPlacement {
     /// Copies that must leave the group and are still members. Each keeps its data until others have it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<ReplicaPlacement>,
-    /// The placed witness: a voter that keeps only the Raft log. Since cluster version 25.
+    /// The placed witness: a voter that keeps only the Raft log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub witness: Option<ReplicaPlacement>,
     /// Witnesses that must leave the group and are still members.

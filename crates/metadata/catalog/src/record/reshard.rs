@@ -82,7 +82,7 @@ pub struct ReshardOutcome {
 /// The shards to replace, and their replacements.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReshardPlan {
-    /// Shards in the order of the shard map. A new shard key needs all of them. Before cluster version 23, they must be neighbours.
+    /// Shards in the order of the shard map. A new shard key needs all of them.
     pub sources: Vec<ShardId>,
     /// The hash ranges of the targets, in order. Together, they equal those of the sources.
     pub targets: Vec<HashRange>,

@@ -33,7 +33,7 @@ pub struct LogRead {
     /// Whether the page has the first event even if that is larger.
     #[n(4)]
     pub takes_first: bool,
-    /// `None` for a change stream. Since the cluster's version 19.
+    /// `None` for a change stream.
     #[n(5)]
     pub history: Option<HistoryRead>,
 }
@@ -48,7 +48,7 @@ pub struct LogPage {
     /// Where the next page begins.
     #[n(1)]
     pub next: EventPosition,
-    /// For a reader of the history: the newest event that it may want and cannot get. Since the cluster's version 19.
+    /// For a reader of the history: the newest event that it may want and cannot get.
     #[n(2)]
     pub lost: Option<EventPosition>,
 }

@@ -285,7 +285,7 @@ const KIND_DELETED: u8 = 2;
 const KIND_PARTIAL: u8 = 3;
 /// Instead of an outcome: the transaction has other pages.
 const KIND_MORE_PAGES: u8 = 4;
-/// From cluster version 16 on.
+/// The statement has failed for good.
 const KIND_REFUSED: u8 = 5;
 
 fn encode_outcome(outcome: &Outcome, out: &mut Vec<u8>) {

@@ -76,10 +76,10 @@ pub struct KeyCheck {
     /// Entries of this shard that do not count, because the transaction that asks removes them. Sorted.
     #[cbor(n(2), encode_with = "base::cbor::bytes::encode", decode_with = "crate::cbor::decode_index_keys")]
     pub removed: Vec<Bytes>,
-    /// What that transaction has staged in this shard. From cluster version 9 on.
+    /// What that transaction has staged in this shard.
     #[n(3)]
     pub staged: Option<Layer>,
-    /// Whether the keys are registered in the key directory. `None` before cluster version 12.
+    /// Whether the keys are registered in the key directory.
     #[n(4)]
     pub is_registered: Option<bool>,
 }

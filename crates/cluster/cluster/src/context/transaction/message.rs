@@ -43,14 +43,14 @@ pub struct Written {
     #[cbor(n(5), default)]
     pub unique: Vec<UniqueEntries>,
     /// In a reply: the events of the statements, each with the id of its statement. At the end of the transaction: all its events
-    /// in the shard. Since the cluster's version 6.
+    /// in the shard.
     #[n(6)]
     pub events: Option<TransactionEvents>,
     /// In a request: that the transaction may be staged. In a reply: that it was, before `pairs` and `events` were written. Since
     /// the cluster's version 9.
     #[n(7)]
     pub large: Option<Box<Large>>,
-    /// In a request: that the primary locks the documents that the statement writes. Since the cluster's version 12, as all below.
+    /// In a request: that the primary locks the documents that the statement writes.
     #[n(30)]
     pub locking: Option<Locking>,
     /// In a request: that the primary should cache `pairs` and `unique`. In a reply: that it has.
@@ -167,7 +167,7 @@ pub struct UniqueEntries {
     /// The keys of removed index entries, sorted.
     #[cbor(n(2), with = "base::cbor::bytes")]
     pub removed: Vec<Bytes>,
-    /// What the shard has staged before these. Since the cluster's version 9.
+    /// What the shard has staged before these.
     #[n(3)]
     pub staged: Option<Layer>,
 }
