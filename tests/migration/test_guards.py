@@ -196,11 +196,18 @@ def test_users_and_collections_in_admin_are_not_passed_over(sides):
         assert "the target has another role shop.clerk" in refused.stderr
         new.command("revokePrivilegesFromRole", "clerk", privileges=[{"resource": {"db": "shop", "collection": ""}, "actions": ["remove"]}])
         copy(migration, "--exclude", "admin.jobs")
+        old.client.admin.invoices.insert_one({})
+        migration.run(1, "admin.invoices cannot be moved", "cutover")
+        old.client.admin.invoices.drop()
         migration.run(0, "Start the application", "cutover")
+        old.client.admin.invoices.insert_one({})
+        migration.run(DIFFERS, "admin.invoices cannot be moved", "cutover")
+        old.client.admin.invoices.drop()
         old.command("createUser", "late", pwd="password", roles=["clerk"])
         migration.run(DIFFERS, "users or roles were changed in the source", "cutover")
     finally:
         old.client.admin.jobs.drop()
+        old.client.admin.invoices.drop()
         old.command("dropAllUsersFromDatabase")
         old.command("dropAllRolesFromDatabase")
 

@@ -122,7 +122,9 @@ def test_a_sharded_cluster_moves_while_it_moves_chunks(processes):
     source.twins.both.insert_many({"_id": "twin", "key": key} for key in range(2))
     migration.run(DIFFERS, '"twin" of twins.both has the _id', "--namespace", "twins")
     source.drop_database("twins")
-    migration.run(1, "use --restart")
+    migration.run(1, "'psdb migrate finish' keeps the copies")
+    migration.run(1, "would drop the copies of twins.both", "--restart")
+    migration.run(0, "dropped twins.both", "abandon", "--yes")
     migration.run(0, "shop.orders has the shard key", "--check", "--restart")
     with mongodb.writing(source):
         migration.start("--restart")

@@ -78,12 +78,15 @@ async fn is_part_of_cluster(source: &Source, hello: &Document) -> Result<bool> {
     Ok(identity.map_or_else(|| hello.contains_key("isImplicitDefaultMajorityWC"), |found| !found.is_empty()))
 }
 
+const WITHOUT_SOURCE: &str =
+    "'psdb migrate finish' keeps the copies. To drop them and begin again, run 'psdb migrate abandon' first";
+
 /// Fails if the source is another deployment than the one with which the migration began. Returns its identity.
 pub(crate) async fn check_origin(source: &Source, state: &State) -> Result<Option<Bson>> {
     let identity = source.identity().await?;
     if state.origin.is_some() && state.origin != identity {
-        let message = "the source is not the deployment with which this migration began. If it is the right one, use --restart";
-        return Err(Error::Refused(message.to_owned()));
+        let message = "the source is not the deployment with which this migration began";
+        return Err(Error::Refused(format!("{message}. {WITHOUT_SOURCE}")));
     }
     Ok(identity)
 }
@@ -116,8 +119,24 @@ pub(crate) fn check_same_source(state: &State, definitions: &BTreeMap<String, De
     if known.peek().is_none() || known.any(|uuid| definitions.values().any(|found| found.uuid == *uuid)) {
         return Ok(());
     }
-    let message = "the source has none of the collections with which this migration began. If it is the right one, use --restart";
-    Err(Error::Refused(message.to_owned()))
+    let message = "the source has none of the collections with which this migration began";
+    Err(Error::Refused(format!("{message}. {WITHOUT_SOURCE}")))
+}
+
+/// Fails if a restart would drop a copy whose original is not among these `definitions` of the source. It may be the last copy.
+pub(crate) fn check_restart(state: &State, definitions: &BTreeMap<String, Definition>) -> Result<()> {
+    let has_original = |name: &String, copy: &Definition| match &copy.uuid {
+        Bson::Null => definitions.contains_key(name),
+        uuid => definitions.values().any(|found| found.uuid == *uuid),
+    };
+    let orphans = state.entries.iter().filter(|(name, entry)| !has_original(name, &entry.definition));
+    match Vec::from_iter(orphans.map(|(name, _)| name.as_str())) {
+        names if names.is_empty() => Ok(()),
+        names => Err(Error::Refused(format!(
+            "--restart would drop the copies of {}, whose originals this source lacks. Nothing was changed. {WITHOUT_SOURCE}",
+            base::words::listed(&names)
+        ))),
+    }
 }
 
 /// The names that the target has, although the migration has not made them.
@@ -149,6 +168,17 @@ pub(crate) fn unlogged(definitions: &BTreeMap<String, Definition>) -> impl Itera
     })
 }
 
+/// A sentence for each selected collection in `admin`.
+pub(crate) async fn unmovable(source: &Source, selection: &Selection) -> Result<Vec<String>> {
+    let names = in_admin(source).await?.into_iter().filter(|name| selection.has(name));
+    let problem = |name| {
+        format!(
+            "{name} cannot be moved, because that database has no change stream; leave it out with --exclude"
+        )
+    };
+    Ok(names.map(problem).collect())
+}
+
 /// The full names of the collections that applications have in `admin`.
 async fn in_admin(source: &Source) -> Result<Vec<String>> {
     let names = source.server.names("admin").await?.into_iter();
@@ -168,13 +198,9 @@ pub(crate) async fn check(
     let unmatched = state.selection.unmatched(&Vec::from_iter(definitions.keys().map(String::as_str)));
     problems.extend(unmatched.map(|pattern| format!("the source has nothing that matches {pattern}")));
     problems.extend(unlogged(&definitions));
-    let mut names = in_admin(source).await?;
-    problems.extend(names.iter().filter(|name| state.selection.has(name)).map(|name| {
-        format!(
-            "{name} cannot be moved, because that database has no change stream; leave it out with --exclude"
-        )
-    }));
+    problems.extend(unmovable(source, &state.selection).await?);
     if !state.selection.excluded.is_empty() {
+        let mut names = in_admin(source).await?;
         names.extend(source.collections().await?.iter().map(|definition| definition.name.full_name()));
         for pattern in state.selection.all_unmatched(&Vec::from_iter(names.iter().map(String::as_str))) {
             progress.say(format!(

@@ -11,7 +11,8 @@ use job::{Progress, Selection};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::check::{
-    Findings, check, check_origin, check_same_source, check_selection, check_servers, check_target,
+    Findings, check, check_origin, check_restart, check_same_source, check_selection, check_servers,
+    check_target,
 };
 use crate::lease::{Claim, Lease};
 use crate::run::Migrator;
@@ -135,7 +136,7 @@ impl<'p> Migration<'p> {
                 let message = "a migration into this target is complete. --restart begins another one, and keeps its collections";
                 return Err(Error::Refused(message.to_owned()));
             }
-            (None, true) => {}
+            (None, true) => check_restart(&state, &self.source.definitions(&state.selection).await?)?,
             (None, false) => {
                 check_same_source(&state, &self.source.definitions(&state.selection).await?)?;
                 check_origin(&self.source, &state).await?;

@@ -61,6 +61,9 @@ impl Migrator<'_> {
         // They were created during the cutover.
         self.written.extend(self.series_without_digest());
         self.check_quiet()?;
+        if let Some(problem) = crate::check::unmovable(self.source, &self.state.selection).await?.pop() {
+            return Err(Error::Refused(format!("{problem} of the copy command, and repeat the cutover")));
+        }
         if let Some((collection, index)) = self.source.unfinished_indexes.take().pop_first() {
             return Err(Error::Refused(format!(
                 "the source is still building the index {index} of {collection}. Wait for it or drop it, and repeat the cutover"

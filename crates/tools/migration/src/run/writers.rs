@@ -191,7 +191,7 @@ impl Migrator<'_> {
 
     /// Sentences about the users, roles and search indexes.
     async fn changes_without_events(&self) -> Result<Vec<String>> {
-        let mut findings = Vec::new();
+        let mut findings = crate::check::unmovable(self.source, &self.state.selection).await?;
         if let Some(copied) = self.state.access_hash
             && Access::read(&self.source.server).await?.hash() != copied
         {
