@@ -59,6 +59,11 @@ pub(crate) fn constant(cell: &str) -> Option<&str> {
     cell.strip_prefix("=\"")?.strip_suffix('"').filter(|text| !text.contains('"'))
 }
 
+/// Whether a cell may be text between single quotes, as in `'@home'`. An export puts such a cell between double quotes.
+pub(crate) fn ends_with_guard(cell: &str) -> bool {
+    cell.ends_with(GUARD)
+}
+
 /// The text of a guarded cell, or `None` for another cell.
 pub(crate) fn unguarded(cell: &str) -> Option<&str> {
     cell.strip_prefix(GUARD).filter(|text| needs_guard(text))

@@ -236,7 +236,7 @@ fn cannot_wait(error: io::Error) -> io::Error {
 
 /// Appends a cell and a delimiter. `is_deceptive` text would be read as another type without quotes.
 fn push_cell(text: &str, is_text: bool, is_deceptive: bool, options: &WriteOptions, line: &mut String) {
-    let has_quotes = is_deceptive || has_syntax(text);
+    let has_quotes = is_deceptive || has_syntax(text) || formula::ends_with_guard(text);
     line.extend(has_quotes.then_some('"'));
     let delimiter = if options.format == Format::Tsv { b'\t' } else { b',' };
     let text = if options.verbatim { text.into() } else { formula::guarded(text, is_text, delimiter) };

@@ -130,6 +130,7 @@ fn only_paths_are_nested() {
 fn rows_that_may_not_be_data_get_a_warning() {
     csv("a,b\nx,1\ny\n").has("{a: 'x', b: 1}, {a: 'y'}").warns("fewer cells", None);
     csv("a,b\nTotal,1\nx,1\n").warns("like a sum", Some(Setting::SkipRows(RowKind::Total)));
+    read_with("a.csv", "a,b\n'@home','+1'\n", options!()).has(r#"{a: "'@home'", b: "'+1'"}"#);
     read_with("a.csv", "a,b\n x ,'=1\n", options!(verbatim: true)).has(r#"{a: ' x ', b: "'=1"}"#);
 }
 

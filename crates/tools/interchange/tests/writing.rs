@@ -44,7 +44,8 @@ fn each_name_gives_its_format_and_the_same_document() {
 
 #[test]
 fn text_comes_back_unchanged() {
-    let formulas = ["=1+1", "@SUM(1,1)", "-5", "+1", "'=1", "''-", "\t=1", " =1", "'", "'a", "\r"];
+    let formulas =
+        ["=1+1", "@SUM(1,1)", "-5", "+1", "'=1", "''-", "\t=1", " =1", "'", "'a", "\r", "='a'", "'@home'"];
     let others = [
         "NA",
         " x ",

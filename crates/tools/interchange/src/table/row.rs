@@ -196,7 +196,8 @@ impl Row {
                 text = text.trim();
                 range.end = range.start + text.len();
             }
-            if unguards && let Some(rest) = formula::unguarded(text) {
+            let may_be_guarded = unguards && (marking.has_quotes() || !formula::ends_with_guard(text));
+            if may_be_guarded && let Some(rest) = formula::unguarded(text) {
                 (range.start, *marking) = (range.end - rest.len(), Marking::Text);
             } else if unguards && let Some(inner) = formula::constant(text) {
                 (*range, *marking) = (range.end - 1 - inner.len()..range.end - 1, Marking::Text);
