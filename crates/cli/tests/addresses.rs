@@ -166,7 +166,8 @@ fn the_command_line_refuses_the_nodes_of_two_clusters() {
         "{}",
         refused.stderr
     );
-    assert!(nodes.iter().any(|node| node.ok(&["count", "a.b"]) == "0\n"));
+    assert_eq!(run(&["insert", "a.b", "{}", "--uri", &uri], "").code, refused.code);
+    assert!(nodes.iter().all(|node| node.ok(&["count", "a.b"]) == "0\n"));
 }
 
 #[test]

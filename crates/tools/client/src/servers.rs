@@ -32,6 +32,8 @@ use crate::socket::{NO_ANSWER, ServerDescription, Socket};
 
 /// A check is late after this time, plus twice the time in which the connection was opened.
 const CHECK_LATE_AFTER: Duration = Duration::from_secs(1);
+/// How much longer than twice the first server the others may take to tell their clusters. A silent one delays the first command so long.
+const FIRST_CHECK_TIME: Duration = Duration::from_millis(250);
 /// The least time for signing in, which takes several round trips and much CPU time.
 const SIGN_IN_TIME_MIN: Duration = Duration::from_secs(2);
 /// How long a server may take to answer the `hello` of a check.
@@ -159,6 +161,9 @@ impl Servers {
                 continue;
             }
             if let Some(connection) = attempt? {
+                if !self.has_connected.load(Ordering::Relaxed) {
+                    self.check_others(&connection).boxed().await?;
+                }
                 self.has_connected.store(true, Ordering::Relaxed);
                 return Ok(connection);
             }
@@ -231,6 +236,23 @@ impl Servers {
             Ok(Err(refused)) => Err(refused),
             Err(_) => Ok(Err(NO_ANSWER.to_owned())),
         }
+    }
+
+    /// Fails if another server belongs to another cluster than the first one in use. A program with one command would never notice that.
+    async fn check_others(self: &Arc<Self>, first: &PooledConnection<'_>) -> Result<(), ClientError> {
+        let limit = FIRST_CHECK_TIME + 2 * first.socket.opening_time;
+        let others = self
+            .servers
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| *at != first.server && first.socket.server.cluster_key.is_some());
+        let greetings = others.map(|(at, other)| async move {
+            Some((at, Socket::open(&other.host, &self.options, limit).await.ok()?.server))
+        });
+        for (at, described) in join_all(greetings).await.into_iter().flatten() {
+            self.check_cluster(at, described).await?;
+        }
+        Ok(())
     }
 
     /// Fails if the server belongs to another cluster than one that is in use. Commands would go to both.
