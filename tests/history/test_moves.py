@@ -1088,3 +1088,39 @@ def test_an_id_is_no_amount(db, other):
     other.tokens.insert_one({"_id": 7, "text": "x"})
     other.tokens.delete_many({})
     assert undo(db.client, 1, **chosen(db, lambda db: db.a.update_one({"_id": 3}, {"$set": {"price": 400}})))["outcome"] == "all"
+
+
+@pytest.mark.parametrize("removal", ["unset", "overwrite", "drop"])
+def test_the_operand_of_an_update_of_many_stays_if_anybody_removes_its_source(db, other, removal):
+    customers = other.client[f"{db.name}_old"].customers
+    customers.insert_one({"address": "Main Street 5"})
+    copy = chosen(db, lambda db: db.a.update_many({}, {"$set": {"address": "Main Street 5"}}))
+    if removal == "drop":
+        customers.drop()
+    else:
+        customers.update_many({}, {"$unset": {"address": 1}} if removal == "unset" else {"$set": {"address": "hidden"}})
+    assert_withheld(db, copy)
+
+
+@pytest.mark.parametrize("is_debit_first", [True, False])
+def test_a_small_update_of_many_is_the_credit_for_the_debit_of_anybody(db, other, is_debit_first):
+    db.wallets.insert_many({"number": n, "balance": 100} for n in range(2))
+    halves = [(other, 0, -60), (db, 1, 60)]
+    choices = {
+        number: chosen(author, lambda db, number=number, by=by: db.wallets.update_many({"number": number}, {"$inc": {"balance": by}}))
+        for author, number, by in (halves if is_debit_first else reversed(halves))
+    }
+    assert_withheld(db, choices[1])
+
+
+def test_a_move_that_another_has_continued_stays_although_its_collection_was_replaced(db, other):
+    def move(db, source, target, key):
+        with db.client.start_session() as session, session.start_transaction():
+            db[target].insert_one({**db[source].find_one_and_delete({"price": 2.5}, session=session), "_id": key}, session=session)
+
+    db.b.insert_one({})
+    since = chosen(db, lambda db: move(db, "a", "c", 0))["since"]
+    move(other, "c", "a", 7)
+    db.b.rename("c", dropTarget=True)
+    undo(db.client, 1, scope=db.name, since=since, application=application(db.client))
+    assert db.a.count_documents({"price": 2.5}) == 1

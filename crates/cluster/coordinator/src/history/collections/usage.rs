@@ -41,6 +41,8 @@ pub(super) struct Usage {
     pub(super) last_chosen: Option<Timestamp>,
     /// Whether a transaction is among the writes of other statements.
     pub(super) has_transaction: bool,
+    /// Whether a chosen transaction has written to it. A statement that removes those writes may have relied on the rest of the transaction.
+    has_chosen_transaction: bool,
     /// Whether its balance does not tell all writes.
     is_incomplete: bool,
     /// The events from the first time up to the second were read.
@@ -135,6 +137,7 @@ impl Usages {
         let is_harmless = is_own || usage.last_chosen.is_some() && undo.is_some_and(|undo| !is_merge(undo));
         if chooser.has(past) {
             usage.last_chosen = Some(time);
+            usage.has_chosen_transaction |= UnitId::of(&past.logged).is_some();
         } else if !is_harmless {
             usage.add_foreign(Cause { time, stamp: stamp.cloned() });
             usage.has_transaction |= UnitId::of(&past.logged).is_some();
@@ -190,9 +193,8 @@ impl Usages {
             self.known.entry(id).and_modify(|usage| {
                 usage.is_changed = (own + foreign).0 != 0;
                 // A second run must not plan otherwise because the first has emptied the collection.
-                usage
-                    .foreign
-                    .take_if(|_| foreign.0 == 0 || !usage.is_changed && !written_by_run.contains(&id));
+                let is_emptied = !usage.is_changed && !written_by_run.contains(&id);
+                usage.foreign.take_if(|_| foreign.0 == 0 || is_emptied && !usage.has_chosen_transaction);
             });
         }
         Ok(())

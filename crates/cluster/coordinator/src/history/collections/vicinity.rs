@@ -12,7 +12,7 @@ use shard::writes::expire::ExpiryRule;
 use super::Arrangement;
 use super::journal::{Alteration, Entry, Journal, Object};
 use super::trace::traces;
-use crate::history::documents::{Missing, Vicinity};
+use crate::history::documents::{COPIES_MAX, Missing, Vicinity};
 use crate::history::survey::Survey;
 
 /// A client can remove data first, and write it elsewhere from its memory. Its removals count for so long before a statement.
@@ -76,6 +76,7 @@ impl Arrangement<'_> {
             last: survey.last_time(),
             has_undo: survey.has_undo || survey.definers.values().any(|(stamp, _)| stamp.author.is_undo()),
             may_copy: survey.may_copy || removes_collection,
+            is_small: touched().map(|(_, own)| own.counts.updated).sum::<u64>() <= COPIES_MAX as u64,
             has_inserts: touched().any(|(_, own)| own.counts.inserted > 0),
             written: touched().map(|(id, _)| *id).collect(),
             leaving: leaving.clone(),
@@ -135,10 +136,7 @@ impl Arrangement<'_> {
         for entry in journal.entries.iter().filter(|entry| entry.time >= vicinity.since).filter(counts) {
             let (is_own, is_later) =
                 (vicinity.has_author(entry.stamp.as_ref()), entry.time >= vicinity.first);
-            let is_near = |name: &Namespace| match vicinity.may_copy {
-                true => is_later || is_here(name),
-                false => is_later && is_here(name),
-            };
+            let is_near = |name: &Namespace| is_later || vicinity.may_copy && is_here(name);
             let dropped = entry.moves.iter().filter(|moved| {
                 moved.to.is_none()
                     && moved.object.collection().is_some_and(|id| journal.name_of(id).is_none())
@@ -160,7 +158,7 @@ impl Arrangement<'_> {
                 }
             }
             for name in altered(Alteration::Unlogged)
-                .filter(|name| is_here(name) || is_near(name) && !name.is_temporary())
+                .filter(|name| is_here(name) || vicinity.may_copy && is_later && !name.is_temporary())
             {
                 missing.add(
                     format!("{} had no change log for a while", sight.shown_change(None, name, entry.time).1),

@@ -57,6 +57,7 @@ pub(super) use self::pages::{Pages, id_key};
 pub(super) use self::removals::{Missing, Vicinity};
 use self::step::BATCH;
 pub(super) use self::step::{Remedy, Step, id_of};
+pub(super) use self::stranded::COPIES_MAX;
 use super::History;
 use super::report::Report;
 use super::shown::Dates;

@@ -44,6 +44,8 @@ pub(in crate::history) struct Vicinity {
     pub(in crate::history) has_undo: bool,
     /// Whether one of them may have copied data from other documents.
     pub(in crate::history) may_copy: bool,
+    /// Whether they have updated so few documents that they may have been aimed at certain ones.
+    pub(in crate::history) is_small: bool,
     /// Whether they have inserted documents.
     pub(in crate::history) has_inserts: bool,
     /// The collections that they have written to, and those that go as a whole.
@@ -85,11 +87,13 @@ impl Vicinity {
         is_by(&self.authors, stamp)
     }
 
-    /// Whether a write is near enough to be the debit for a chosen credit. A later debit by another author counts as an overwrite.
+    /// Whether a write is near enough to be the debit for a chosen credit. If the statements may copy, any later overwrite counts anyway.
     fn may_debit(&self, past: &PastEvent) -> bool {
-        let is_earlier = self.may_copy && past.logged.position.time < self.first;
-        let counts = self.weight(past, true).is_some_and(|weight| is_earlier || weight == Weight::Own);
-        counts && !is_undo(past) && !is_insert(past)
+        let is_for_anybody =
+            if self.may_copy { past.logged.position.time < self.first } else { self.is_small };
+        let is_near = is_for_anybody && self.has_database(&past.collection) && !self.authors.is_empty()
+            || self.has_author(past.logged.event.stamp.as_ref());
+        is_near && !self.leaving.contains(&past.collection.id) && !is_undo(past) && !is_insert(past)
     }
 
     /// The weight of what an event has removed or overwritten.
@@ -100,7 +104,7 @@ impl Vicinity {
     ) -> Option<Weight> {
         let is_own = self.has_author(logged.event.stamp.as_ref());
         let is_later = logged.position.time >= self.first;
-        let (is_beside, is_delete) = (self.has_database(collection), logged.event.change == Change::Delete);
+        let is_beside = self.has_database(collection);
         // Clients, and other undos, may have relied on what a chosen undo has brought back.
         let least = match (self.has_undo, is_undo(past)) {
             (true, true) => Some(Weight::Own),
@@ -111,7 +115,7 @@ impl Vicinity {
             () if self.authors.is_empty() || is_undo(past) => None,
             () if is_own && is_removal => Some(Weight::Own),
             () if !self.may_copy && is_own => is_later.then_some(Weight::IfCopied),
-            () if !self.may_copy => (is_later && is_beside && is_delete).then_some(Weight::IfText),
+            () if !self.may_copy => is_later.then_some(Weight::IfText),
             () if is_later => Some(Weight::Source),
             () if self.has_inserts => (is_own || is_beside).then_some(Weight::Earlier),
             () => (is_own || is_beside).then_some(Weight::IfCopied),
@@ -228,8 +232,12 @@ impl History {
         let (mut suspects, mut losses, mut from) = (BTreeSet::new(), BTreeMap::new(), vicinity.first);
         let passes = [
             Some(((vicinity.since, now), only_author, false)),
-            vicinity.may_copy.then_some(((vicinity.since, vicinity.first), None, true)),
-            Some(((vicinity.first, now), None, !vicinity.may_copy && !vicinity.has_undo)),
+            (vicinity.may_copy || vicinity.is_small).then_some((
+                (vicinity.since, vicinity.first),
+                None,
+                true,
+            )),
+            Some(((vicinity.first, now), None, false)),
         ];
         for (period, author, is_beside) in passes.into_iter().flatten() {
             let (user, application) = author.unzip();
@@ -244,10 +252,12 @@ impl History {
             while let Some(events) = reader.next(cx).await? {
                 // An upsert may be a debit.
                 let may_lose = |past: &&PastEvent| {
-                    !matches!(past.logged.event.change, Change::Insert(_)) || vicinity.may_debit(past)
+                    !matches!(past.logged.event.change, Change::Insert(_))
+                        && vicinity.weight(past, true).is_some()
+                        || vicinity.may_debit(past)
                 };
                 for past in events.iter().filter(may_lose) {
-                    if vicinity.weight(past, true).is_some() && !chooser.has(past) && is_relevant(&past) {
+                    if !chooser.has(past) && is_relevant(&past) {
                         suspects.insert(past.collection.id);
                         from = from.min(past.logged.position.time);
                     }

@@ -9,7 +9,7 @@ use super::values::{Balance, Scalar};
 /// With more stranded values than these, any value counts as one.
 const STRANDED_MAX: usize = 1_000_000;
 /// A value that more fields have received is a constant of the statements, such as a status.
-pub(super) const COPIES_MAX: usize = 3;
+pub(in crate::history) const COPIES_MAX: usize = 3;
 
 /// The missing values, or what is known of them.
 #[derive(Clone, Default)]
