@@ -1,6 +1,8 @@
 """What `--forget` erases from the files of nodes, what it leaves alone, and which young collections a drop keeps."""
 
 import secrets
+import shutil
+import subprocess
 
 import pytest
 from bson import Int64
@@ -118,3 +120,26 @@ def test_a_young_collection_is_kept_if_it_is_large(processes):
         assert sorted(each["collection"] for each in kept) == ["shop.dropped", "shop.last", *["shop.replaced"] * 6]
         undo(client, next(each["statement"] for each in kept if each["collection"] == "shop.dropped"))
         assert db.dropped.count_documents({}) == 1_000
+
+
+def test_it_names_the_former_name_under_which_the_original_is_kept(cluster, db):
+    db.users.insert_many({"_id": n} for n in range(2))
+    db.users.aggregate([{"$match": {"_id": 0}}, {"$out": "users"}])
+    db.users.rename("people")
+    done = psdb(cluster[0], "history", db.people.full_name, "--forget", "--yes")
+    assert done.returncode == 1 and f"former name {db.users.full_name}" in done.stderr
+    assert psdb(cluster[0], "history", db.users.full_name, "--forget", "--dropped", "--yes").returncode == 0
+    assert psdb(cluster[0], "history", db.people.full_name, "--forget", "--yes").returncode == 0
+
+
+def test_it_names_a_node_with_former_data(processes):
+    node = Cluster(processes, PROGRAM, count=1)[0]
+    with node.connect() as client:
+        client.shop.people.insert_one({})
+    node.stop()
+    subprocess.run([PROGRAM, "recover", "--data", node.data, "--yes"], capture_output=True, check=True)
+    node.start()
+    done = psdb(node, "history", "shop.people", "--forget", "--yes")
+    assert done.returncode == 1 and "the folder set-aside of" in done.stderr
+    shutil.rmtree(node.data / "set-aside")
+    assert psdb(node, "history", "shop.people", "--forget", "--yes").returncode == 0

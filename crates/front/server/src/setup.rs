@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use storage::{DataDirectory, Identity, SetAside};
 use wire::{CertificateExpiry, NodeSetup};
 
 use crate::access_options;
@@ -19,7 +20,7 @@ const FILES_INTERVAL: Duration = Duration::from_secs(2);
 /// Containers have host names and machine ids of their own, but share this with their host.
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 
-pub(crate) fn describe(settings: &Settings, certificates: &Certificates) -> NodeSetup {
+pub(crate) fn describe(settings: &Settings, certificates: &Certificates, has_former_data: bool) -> NodeSetup {
     let mut expiries = vec![CertificateExpiry { option: None, expiry_s: certificates.expiry_s() }];
     if let Some(clients) = certificates.clients.as_ref().filter(|clients| !clients.needs_issued()) {
         expiries
@@ -35,9 +36,19 @@ pub(crate) fn describe(settings: &Settings, certificates: &Certificates) -> Node
         is_insecure: settings.insecure,
         has_test_commands: settings.test_commands,
         disk_reserve_bytes: i64::try_from(settings.disk_reserve_bytes).unwrap_or(i64::MAX),
+        has_former_data,
         wall_ms: now_ms(),
         certificates: expiries,
     }
+}
+
+/// Whether `set-aside` may have data of this cluster.
+pub(crate) fn has_former_data(directory: &DataDirectory) -> bool {
+    let cluster = |identity: Option<&Identity>| identity.map(|own| own.cluster_id.clone());
+    let is_own = |aside: &SetAside| {
+        aside.identity.is_none() || cluster(aside.identity.as_ref()) == cluster(directory.identity())
+    };
+    directory.data_set_aside().ok().is_none_or(|all| all.iter().any(is_own))
 }
 
 /// Reads the files of certificates that the options name at once. The future goes on with that.

@@ -163,5 +163,18 @@ async fn remove(
             unerased.join(", ")
         )));
     }
+    let folders = names("setAside")
+        .into_iter()
+        .map(|node| format!("the folder set-aside of {node}, which only you can delete"));
+    let others = names("formerNames").into_iter().map(|name| {
+format!("collections that were dropped under its former name {name}, which --forget --dropped with that name removes")
+});
+    let places = Vec::from_iter(folders.chain(others));
+    if !places.is_empty() {
+        return Err(Failure::refused(format!(
+            "the history is gone, but its values may remain in {}",
+            places.join("; and in ")
+        )));
+    }
     if json { Ok(()) } else { output::say(format!("Removed {what}")) }
 }

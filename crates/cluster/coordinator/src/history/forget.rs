@@ -22,7 +22,8 @@ use query::change_log::{HistoryRead, Selection, TrimLimits};
 use shard::client::ShardCall;
 
 use super::History;
-use super::collections::side_name;
+use super::collections::{Journal, side_name};
+use super::sight::Sight;
 use super::tally::may_be_wide;
 
 /// How long the newest event stays, so that the streams and backups of whole databases, which are a moment behind, can pass it.
@@ -120,9 +121,30 @@ impl History {
                     .execute(None, ClientRequest::ForgetProfile(name.database.clone()))
                     .await?;
                 not_reached.extend(self.inform_nodes(&not_reached).await);
-                return Ok(doc! { "droppedCollections": released, "notReached": not_reached });
+                let former = self.names_of_predecessors(&sight, name, &ids).await?;
+                return Ok(
+                    doc! { "droppedCollections": released, "notReached": not_reached, "formerNames": former },
+                );
             }
         }
+    }
+
+    /// The other names that these collections have had, if the history still has a collection that was dropped under such a name before.
+    /// That may be the original from which `$out` has made one of them.
+    async fn names_of_predecessors(
+        &self,
+        sight: &Sight,
+        name: &Namespace,
+        ids: &[CollectionId],
+    ) -> Result<Vec<String>> {
+        let journal = Journal::read(&self.changes, sight, Timestamp::default()).await?;
+        let (catalog, mut former) = (self.cluster.catalog.now().await?, journal.former_names(ids));
+        former.retain(|own, renamed| {
+            let is_predecessor =
+                |(id, other, time)| other == *own && time <= *renamed && catalog.forgotten().of(id).is_none();
+            *own != name && sight.may_see(own) && journal.drops().any(is_predecessor)
+        });
+        Ok(former.into_keys().map(Namespace::full_name).collect())
     }
 
     /// Stores in the catalog when statements have written the events that are about to be removed. Returns their collections.

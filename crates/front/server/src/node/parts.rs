@@ -225,11 +225,15 @@ impl Foundation {
         let started = clock.monotonic();
         let encryption = self.encryption.clone();
         let admin = self.admin.as_ref().map(|admin| self.published.of(admin.address()));
-        let (warnings, settings) = (self.warnings.clone(), self.settings.clone());
+        let (warnings, settings, directory) =
+            (self.warnings.clone(), self.settings.clone(), Arc::downgrade(&self.directory));
         Arc::new(move || {
             let mut status = process_status(clock.monotonic().since(started), &disk, admin.as_deref());
             status.insert("warnings", warnings.all());
-            let setup = bson::serialize_to_document(&setup::describe(&settings, &certificates));
+            let has_former_data =
+                directory.upgrade().is_some_and(|directory| setup::has_former_data(&directory));
+            let setup =
+                bson::serialize_to_document(&setup::describe(&settings, &certificates, has_former_data));
             status.insert(wire::NodeSetup::FIELD, setup.expect("BSON has all its types"));
             if let Some(encryption) = &encryption {
                 let described = bson::serialize_to_document(&encryption.status());

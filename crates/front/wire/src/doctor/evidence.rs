@@ -31,6 +31,9 @@ pub struct NodeSetup {
     pub has_test_commands: bool,
     /// The free space below which it refuses writes.
     pub disk_reserve_bytes: i64,
+    /// Whether its data directory has former data of this cluster in `set-aside`.
+    #[serde(default)]
+    pub has_former_data: bool,
     /// Its wall clock, in milliseconds since 1970.
     pub wall_ms: i64,
     /// The certificates that it uses.
@@ -40,6 +43,14 @@ pub struct NodeSetup {
 impl NodeSetup {
     /// Its name in the description of a node.
     pub const FIELD: &str = "setup";
+
+    /// The names of the nodes in a reply to `psdbHealth` that have former data.
+    pub(crate) fn with_former_data(health: &Document) -> Vec<&str> {
+        let has_any = |node: &&Document| {
+            parsed::<NodeSetup>(node, NodeSetup::FIELD).is_some_and(|own| own.has_former_data)
+        };
+        documents(health, "nodes").filter(has_any).map(|node| text(node, "name")).collect()
+    }
 }
 
 /// A node's options for tokens, passwords and the audit log.

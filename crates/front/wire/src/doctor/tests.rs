@@ -12,6 +12,7 @@ fn cluster(machines: &str, change: impl Fn(&mut NodeSetup)) -> Evidence {
     let (mut nodes, mut space) = (Vec::new(), Vec::new());
     for (number, machine) in (1..).zip(machines.chars()) {
         let mut setup = NodeSetup {
+            has_former_data: false,
             machine: Some(machine.to_string()),
             is_exposed: true,
             requires_sign_in: true,

@@ -184,6 +184,23 @@ impl Journal {
         Ok(journal)
     }
 
+    /// The names that these collections have lost by a rename, each with the time of the last such rename.
+    pub(in crate::history) fn former_names(&self, ids: &[CollectionId]) -> BTreeMap<&Namespace, Timestamp> {
+        let moves = self.entries.iter().flat_map(|entry| entry.moves.iter().map(|moved| (moved, entry.time)));
+        let renames = moves.filter(|(moved, _)| {
+            moved.to.is_some() && moved.object.collection().is_some_and(|id| ids.contains(&id))
+        });
+        renames.filter_map(|(moved, time)| Some((moved.from.as_ref()?, time))).collect()
+    }
+
+    /// The names under which collections were dropped, with the times.
+    pub(in crate::history) fn drops(&self) -> impl Iterator<Item = (CollectionId, &Namespace, Timestamp)> {
+        let moves = self.entries.iter().flat_map(|entry| entry.moves.iter().map(|moved| (moved, entry.time)));
+        moves
+            .filter(|(moved, _)| moved.to.is_none())
+            .filter_map(|(moved, time)| Some((moved.object.collection()?, moved.from.as_ref()?, time)))
+    }
+
     /// Adds what has happened since the last read. Returns the drops that were undone in that time.
     pub(super) async fn follow(
         &mut self,

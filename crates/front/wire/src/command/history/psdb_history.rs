@@ -54,6 +54,8 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             call.state.backend.history(&call.context, command.clone(), call.authority.clone()).await?;
         if matches!(command, HistoryCommand::Forget { .. }) {
             fields.insert("notErased", call.state.backend.await_erasure(&call.context).await?);
+            let health = call.state.backend.health(&call.context, false).await?;
+            fields.insert("setAside", crate::doctor::NodeSetup::with_former_data(&health));
         }
         // Half of the memory is for the message, which must not double its buffer.
         let mut reply = Reply::with_capacity(memory.used() / 2);
