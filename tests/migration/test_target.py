@@ -107,6 +107,13 @@ def test_a_finish_without_the_source_says_what_is_missing_and_keeps_later_writes
     assert shop.orders.distinct("_id", {"_id": {"$type": "string"}}) == ["paid"]
 
 
+def test_a_small_copy_that_the_migration_drops_is_kept(processes):
+    source, target, migration = begin(processes)
+    source.client.shop.orders.rename("sales")
+    migration.await_current()
+    assert [each["collection"] for each in target.client.admin.command("psdbHistory", "shop")["dropped"]] == ["shop.orders"]
+
+
 def test_abandoning_drops_only_copies_and_frees_their_names(processes):
     source, target, migration = begin(processes)
     shop = target.client.shop

@@ -27,7 +27,7 @@ const VERSIONS_USUAL: usize = 3;
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 const PREPARED_POLL: Duration = Duration::from_millis(2);
 
-/// The young ones among these collections that are large, or whose size no primary tells.
+/// The young ones among these collections that are large, or whose size no primary tells. A migration's copy needs only one document, because its source may be lost.
 pub(crate) async fn find_large(
     cluster: &Cluster,
     cx: &OperationContext,
@@ -45,7 +45,8 @@ pub(crate) async fn find_large(
     let is_large = |record: &&Arc<CollectionRecord>| {
         let mut shards = record.shard_map.shards.iter().map(|own| sizes.get(&own.shard));
         let size = shards.try_fold((0, 0), |sum, size| size.map(|size| (sum.0 + size.0, sum.1 + size.1)));
-        size.is_none_or(|(documents, bytes)| documents >= LARGE_DOCUMENTS || bytes >= LARGE_BYTES)
+        let least = if catalog.settings().migrated().has(&record.namespace) { 1 } else { LARGE_DOCUMENTS };
+        size.is_none_or(|(documents, bytes)| documents >= least || bytes >= LARGE_BYTES)
     };
     young.into_iter().filter(is_large).map(|record| record.id).collect()
 }
