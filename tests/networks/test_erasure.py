@@ -7,6 +7,9 @@ import shutil
 import time
 from pathlib import Path
 
+import pytest
+from pymongo.errors import OperationFailure
+
 from tests.harness import Cluster, Node, Processes, until
 
 
@@ -44,6 +47,17 @@ def test_values_leave_the_log_and_the_store_despite_a_crash_and_former_data_is_r
         until(lambda: "a placement forbids" in str(client.admin.command("psdbStatus")["nodes"]), "the warning")
         assert abroad.connect(readPreference="nearest").blog.posts.distinct("_id") == ["stays"]
         assert client.shop.users.count_documents({}) == 2
+
+
+def test_no_rename_takes_a_collection_out_of_its_area(tmp_path):
+    with Processes(tmp_path) as processes:
+        client = Cluster(processes, os.environ["PSDB_PROGRAM"], count=3, options=["--region", "eu"])[0].connect()
+        client.admin.command("psdbPlacement", "shop", only="eu")
+        client.shop.users.insert_one({})
+        with pytest.raises(OperationFailure, match="is confined to eu"):
+            client.admin.command("renameCollection", "shop.users", to="archive.users")
+        client.admin.command("psdbPlacement", "archive", only="eu")
+        client.admin.command("renameCollection", "shop.users", to="archive.users")
 
 
 def nodes_with(client, namespace):

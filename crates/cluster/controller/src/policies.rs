@@ -90,7 +90,7 @@ pub async fn placement(
         "copies": copies(&policy),
         "replicationFactor": i64::from(catalog.cluster().replication_factor),
         "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
-        "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
+        "leavesArea": former.only.as_ref().filter(|_| former.is_left_by(&policy, &catalog)),
         "archivesAwaitUpgrade": !catalog.has(Feature::Confinement) && has_archive_outside(&catalog, &policy),
         "dropsToRelease": Vec::from_iter(released),
     };
@@ -144,15 +144,6 @@ fn has_archive_outside(catalog: &Catalog, policy: &Policy) -> bool {
     let members =
         catalog.archives().flat_map(|record| record.all_shards()).flat_map(|shard| shard.all_members());
     members.filter_map(|placed| catalog.node(placed.node)).any(|node| !policy.allows(&node.facts))
-}
-
-/// Whether a new policy lets replicas go where the former one did not.
-fn leaves_area(catalog: &Catalog, former: &Policy, new: &Policy) -> bool {
-    let is_wider = new.only.is_none() || new.only == new.region && former.only != new.only;
-    is_wider
-        || catalog.nodes().any(|node| {
-            (node.is_in_use() || node.may_witness()) && new.allows(&node.facts) && !former.allows(&node.facts)
-        })
 }
 
 /// Takes the region out of areas that are written `REGION/ZONE`. An area that the `former` policy has, too, keeps its meaning.

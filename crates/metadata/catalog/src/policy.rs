@@ -82,6 +82,15 @@ impl Policy {
         (!survives_zones || zones.len() > 1).then_some(site)
     }
 
+    /// Whether a `new` policy allows data outside of the area to which this one confines it, now or on later nodes.
+    pub fn is_left_by(&self, new: &Policy, catalog: &Catalog) -> bool {
+        let is_wider = new.only.is_none() || new.only == new.region && self.only != new.only;
+        let is_outside = |node: &NodeRecord| {
+            (node.is_in_use() || node.may_witness()) && new.allows(&node.facts) && !self.allows(&node.facts)
+        };
+        self.only.is_some() && (is_wider || catalog.nodes().any(|node| is_outside(node)))
+    }
+
     /// If these nodes form two sites, the nodes of the site that has the policy's area. Sites are regions, or the zones of a single region.
     /// One of two sites has the majority of each group in any case, so giving all majorities to the home costs nothing.
     pub(crate) fn home_of_two_sites(

@@ -9,7 +9,7 @@ use catalog::{Catalog, CollectionState, Command, Rearrangement, Restore};
 use cluster::OperationContext;
 use futures::future::try_join_all;
 
-use super::rename::check_no_synonyms;
+use super::rename::check_may_move;
 use super::{Definitions, check_system_name};
 use crate::adoption::{await_reshard_end, await_shards};
 
@@ -47,7 +47,7 @@ impl Definitions {
             check_system_name(to)?;
             let moved =
                 catalog.collection(*collection).filter(|record| record.namespace.database != to.database);
-            moved.map_or(Ok(()), |record| check_no_synonyms(record))?;
+            moved.map_or(Ok(()), |record| check_may_move(catalog, record, to))?;
         }
         command(catalog, wanted, 0).map(drop)
     }

@@ -4,7 +4,7 @@
 //! collection. The shards and their documents stay where they are. Always holds: on return, no node uses the former name, even
 //! if its copy of the catalog is behind, because every shard refuses requests that were routed by it.
 
-use base::{Code, Error, Result};
+use base::{Code, Error, Namespace, Result};
 use catalog::search_index::synonym_sources;
 use catalog::{Catalog, CollectionRecord, Command};
 use cluster::OperationContext;
@@ -79,7 +79,7 @@ fn rename(catalog: &Catalog, command: &RenameCommand, token: u64) -> Result<Comm
         || Error::new(Code::NAMESPACE_NOT_FOUND, format!("Source collection {from} does not exist"));
     let record = catalog.find(from).ok_or_else(missing)?;
     if from.database != to.database {
-        check_no_synonyms(record)?;
+        check_may_move(catalog, record, to)?;
     }
     let permits_series =
         *target == RenameTarget::Replace || from.collection.starts_with(base::namespace::RESTORE_PREFIX);
@@ -100,8 +100,23 @@ fn rename(catalog: &Catalog, command: &RenameCommand, token: u64) -> Result<Comm
     })
 }
 
+/// Fails with `IllegalOperation` (20) if a collection must not get a name in another database.
+pub(super) fn check_may_move(catalog: &Catalog, record: &CollectionRecord, to: &Namespace) -> Result<()> {
+    let (from, policies) = (&record.namespace, catalog.policies());
+    let own = policies.of(from);
+    if let Some(area) = own.only.as_ref().filter(|_| own.is_left_by(&policies.of(to), catalog)) {
+        let message = format!(
+            "{from} is confined to {area}, and would leave that area with its history as {to}. Confine the database {} too, or copy the \
+documents with $out",
+            to.database
+        );
+        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+    }
+    check_no_synonyms(record)
+}
+
 /// In another database, the index would read a collection for which nobody's privileges were checked.
-pub(super) fn check_no_synonyms(record: &CollectionRecord) -> Result<()> {
+fn check_no_synonyms(record: &CollectionRecord) -> Result<()> {
     let found =
         record.search_indexes.iter().find(|index| synonym_sources(&index.definition).next().is_some());
     let Some(index) = found else { return Ok(()) };
