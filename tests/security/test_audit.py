@@ -98,6 +98,13 @@ def test_the_writes_of_a_filtered_user_have_the_end_of_their_transaction(cluster
     assert (first, second, write["written"], write["transaction"]) == ("delete", "abortTransaction", 1, end["transaction"])
 
 
+def test_no_password_is_reset_on_a_full_disk(own, tmp_path):
+    (tmp_path / "audit").symlink_to("/dev/full")
+    node = own.add(["--audit-log", tmp_path / "audit"])
+    refused = psdb("user", "reset-password", "root", "--data", node.data, "--password-stdin", text=PASSWORD)
+    assert refused.returncode and "the audit log cannot be written" in refused.stderr
+
+
 def test_not_even_the_first_command_runs_on_a_full_disk_unless_lines_may_be_lost(own, tmp_path):
     def is_allowed(client, name):
         with contextlib.suppress(OperationFailure):

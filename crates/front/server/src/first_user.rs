@@ -153,7 +153,7 @@ impl FirstUser {
         if let Some(log) = audit_log {
             let detail =
                 doc! { "user": &self.name.name, "db": DATABASE, "roles": role_documents(&user.roles) };
-            log.record_of_node(now_ms(), "createUser", detail);
+            log.record_of_node(now_ms(), "createUser", detail, None);
         }
         Ok(())
     }

@@ -39,6 +39,8 @@ impl PasswordReset {
     /// `UserNotFound` (11).
     pub async fn apply(&self, state: &WireState) -> Result<()> {
         passwords::check_length(self.characters.into(), state.settings.access.password_length_min)?;
+        audit::announce_of_node(state, doc! { "command": "resetPassword", "user": self.user.to_string() })
+            .await?;
         state.backend.change_access(&|access| self.change(access)).await?;
         tracing::warn!(user = %self.user, "a password was reset through the data directory");
         audit::record_of_node(state, "resetPassword", doc! { "user": self.user.to_string() });

@@ -203,10 +203,10 @@ impl AuditLog {
         self.write(&line, Some(waiter));
     }
 
-    /// Records an event that no client has caused.
-    pub fn record_of_node(&self, wall_ms: i64, kind: &'static str, detail: Document) {
+    /// Records an event that no client has caused. A `waiter` is told when the file has the line.
+    pub fn record_of_node(&self, wall_ms: i64, kind: &'static str, detail: Document, waiter: Option<Waiter>) {
         let (time, detail) = (time(wall_ms), shortened_document(detail));
-        self.write(&Line { time, kind, connection: None, client: None, users: Vec::new(), detail }, None);
+        self.write(&Line { time, kind, connection: None, client: None, users: Vec::new(), detail }, waiter);
     }
 
     fn write(&self, line: &Line, waiter: Option<Waiter>) {

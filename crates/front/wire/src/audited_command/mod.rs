@@ -8,7 +8,6 @@
 mod arguments;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use access::audit::AuditLog;
 use access::audit_filter::{DataAccess, Operation};
@@ -23,9 +22,6 @@ use crate::audit::{self, LINE_COLLECTIONS_MAX};
 use crate::authorization::pipeline;
 use crate::call::{Audit, Call};
 use crate::summary::long;
-
-/// A command is refused if the disk of the audit log takes longer for its first line.
-const ANNOUNCE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// They free what other clients wait for, so a required log only queues their lines. The statements of a transaction can be refused.
 const NEVER_REFUSED: [&str; 7] = [
@@ -80,7 +76,7 @@ impl<'c, 'r> AuditedCommand<'c, 'r> {
         let lines = Vec::from_iter(self.subjects(self.named.clone()).into_iter().map(|subject| {
             audit::announce(call, self.detail(doc! { "command": call.spec.name }, subject), needs_sync)
         }));
-        match tokio::time::timeout(ANNOUNCE_WAIT_MAX, try_join_all(lines)).await {
+        match tokio::time::timeout(audit::ANNOUNCE_WAIT_MAX, try_join_all(lines)).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(refuse(call)),
         }
