@@ -435,7 +435,7 @@ impl Search {
             self.transfers.add_undo(undo, seed, &acts);
         } else {
             let debit = vicinity.may_debit(past).then(|| loss_of(Weight::Own, false));
-            self.transfers.add_write(past, seed, &acts, debit);
+            self.transfers.add_write(past, seed, &acts, debit, vicinity.has_author(stamp));
         }
         let (mut left, mut entered) = (BTreeMap::new(), Vec::new());
         for act in &acts {

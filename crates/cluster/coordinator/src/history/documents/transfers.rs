@@ -78,8 +78,16 @@ impl<Cause: Clone> Transfers<Cause> {
         self.has_credit |= self.raised.iter().any(|own| !self.is_whole(*own));
     }
 
-    /// Adds a client's write that is not chosen. It has a `cause` if it is near enough to be a debit.
-    pub(super) fn add_write(&mut self, past: &PastEvent, document: u64, acts: &[Act], cause: Option<Cause>) {
+    /// Adds a client's write that is not chosen. It has a `cause` if it is near enough to be a debit, and `is_own` if an author of the
+    /// statements has made it.
+    pub(super) fn add_write(
+        &mut self,
+        past: &PastEvent,
+        document: u64,
+        acts: &[Act],
+        cause: Option<Cause>,
+        is_own: bool,
+    ) {
         let Some(stamp) = past.logged.event.stamp.as_ref().filter(|_| self.has_credit) else { return };
         let statement = stamp.statement;
         self.writers.extend((self.writers.len() < HASHES_MAX).then_some((document, statement)));
@@ -88,8 +96,8 @@ impl<Cause: Clone> Transfers<Cause> {
             let own = Balance::of_amounts(act);
             let account = self.add_sum(past, act, &own);
             let is_credited = number_of(document, act).is_some_and(|own| self.credited.contains(&Some(own)));
-            // A transfer needs two numbers, and a `$set` of a wrong number is the usual way to correct it.
-            if !own.may_lower() || is_credited && (self.credited.len() == 1 || only_sets(past)) {
+            // A transfer needs two numbers. A `$set` of a wrong number is the usual way to correct it, and another author's write is a conflict.
+            if !own.may_lower() || is_credited && (self.credited.len() == 1 || only_sets(past) || !is_own) {
                 continue;
             }
             if self.debits.len() >= REMEMBERED_MAX {
