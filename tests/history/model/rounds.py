@@ -292,6 +292,7 @@ class Round:
             self.covered[plan.disturbance] += 1
             again = replace(done, reply=self.undo("the same undo again", **seen), after=self.observe())
             again.reply["conflicts"] += reply["conflicts"]
+            again.reply["collections"] += reply["collections"]
             for check in (properties.sum_is_kept, properties.old_values_stay, properties.foreign_values_stay):
                 check(again)
             return
