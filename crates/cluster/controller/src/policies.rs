@@ -85,8 +85,7 @@ pub async fn placement(
         "copies": copies(&policy),
         "replicationFactor": i64::from(catalog.cluster().replication_factor),
         "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
-        "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
-
+        "leavesArea": former.only.as_ref().filter(|_| former.is_left_by(&policy, &catalog)),
         "dropsToRelease": Vec::from_iter(released),
     };
     if catalog.policies().wants_witness(&policy) {
@@ -133,15 +132,6 @@ fn voters_of(catalog: &Catalog, nodes: &[NodeId]) -> Vec<NodeId> {
     voters.sort_by_key(|node| localities.get(node).map(|own| own.crowding(all())));
     voters.truncate(voters_among(nodes.len()));
     voters
-}
-
-/// Whether a new policy lets replicas go where the former one did not.
-fn leaves_area(catalog: &Catalog, former: &Policy, new: &Policy) -> bool {
-    let is_wider = new.only.is_none() || new.only == new.region && former.only != new.only;
-    is_wider
-        || catalog.nodes().any(|node| {
-            (node.is_in_use() || node.may_witness()) && new.allows(&node.facts) && !former.allows(&node.facts)
-        })
 }
 
 /// Takes the region out of areas that are written `REGION/ZONE`. An area that the `former` policy has, too, keeps its meaning.
