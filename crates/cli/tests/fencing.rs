@@ -115,25 +115,28 @@ fn a_node_on_a_snapshot_of_its_running_disk_is_rebuilt() {
 }
 
 #[test]
-fn the_restored_one_of_two_nodes_is_named_and_advises_to_recover_the_other() {
+fn the_restored_voter_of_two_nodes_is_named_and_advises_to_recover_the_other() {
     let (one, two) = (Machine::new(), Machine::new());
-    let (first, second) = (one.start(&[]), two.start(&["--join", &one.peer, "--name", "east"]));
-    second.stop();
-    two.save();
-    let second = two.start(&["--name", "east"]);
-    second.ok(&["insert", "shop.orders", "{_id: 1}"]);
-    second.stop();
-    two.restore();
-    let said = two.refuse().stderr;
+
+    let first = one.start(&["--name", "east"]);
+    let second = two.start(&["--join", &one.peer]);
+    first.stop();
+    one.save();
+    let first = one.start(&["--name", "east"]);
+    // It is acknowledged when both nodes have it.
+    second.ok(&["shell", "--eval", "db.orders.insertOne({}, {writeConcern: {w: 2}})"]);
+    first.stop();
+    one.restore();
+    let said = one.refuse().stderr;
     assert!(
         said.contains("east is fenced") && said.contains("'psdb recover' on their directories"),
         "{said}"
     );
 
-    first.stop();
-    let data = one.files.data();
+    second.stop();
+    let data = two.files.data();
     assert_eq!(run(&["recover", "--data", data.to_str().expect("UTF-8"), "--yes"], "").code, 0);
-    assert_eq!(one.start(&[]).ok(&["count", "shop.orders"]), "1\n");
+    assert_eq!(two.start(&[]).ok(&["count", "test.orders"]), "1\n");
 }
 
 #[test]

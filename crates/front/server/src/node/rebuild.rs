@@ -341,7 +341,8 @@ async fn ask_for_successor(
             "It cannot be rebuilt without a majority on other nodes ({obstacle}), and has changed nothing. Start the nodes \
              that are down, and then this one again. If the others have no majority without it, as in a cluster of two, stop \
              them and use 'psdb recover' on their directories together, because they have newer data. Then start this node on a \
-             new directory with --join. Only if the others are gone for good or were rolled back too, recover {data} as well"
+             new directory with --join. Only if the others are gone for good or were rolled back too, include this directory: \
+             'psdb recover --data {data}'"
         ))),
         Err(_) => Err(stop(format!(
             "It cannot be rebuilt without a majority on other nodes ({obstacle}), and has changed nothing. Start the other \
