@@ -1,5 +1,5 @@
 //! Scripts for pipelines. `documents` sets the input, and `let` defines a variable. `run` prints the resulting rows,
-//! and `split` the stages that run on the shards and on the router.
+//! and `parse` the names of the stages that a pipeline stands for.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::limits;
 use bson::{Bson, Document, doc};
-use document::pipeline::{Pipeline, RouterStage, Row, Stage, legacy, stage_names};
+use document::pipeline::{Pipeline, RouterStage, Row, Stage, stage_names};
 use document::{Collation, DocBuf, DocRef, Variables};
 use proptest::prelude::*;
 
@@ -28,19 +28,14 @@ fn pipelines_pass_their_scripts() {
                 Ok(String::new())
             }
             ("run", [text]) => {
-                let pipeline = legacy::arranged(Pipeline::parse(&stages(text)?, &variables)?, true);
+                let pipeline = with_bounded_sorts(Pipeline::parse(&stages(text)?, &variables)?);
                 let rows = run(&pipeline.stages, &documents)?;
                 let shown: Vec<_> = rows.into_iter().map(|row| show(&Bson::Document(row))).collect();
                 Ok(shown.join("\n"))
             }
-            ("split", [text]) => {
-                let split = legacy::split(
-                    &legacy::arranged(Pipeline::parse(&stages(text)?, &variables)?, true).stages,
-                );
-                let merge = split.merge.map_or("as they come".to_owned(), |spec| {
-                    format!("by {}", show(&Bson::Document(spec.to_document())))
-                });
-                Ok(format!("shards: {}\nmerged {merge}: {}", names(&split.shard), names(&split.router)))
+            ("parse", [text]) => {
+                let pipeline = Pipeline::parse(&stages(text)?, &variables)?;
+                Ok(Vec::from_iter(pipeline.stages.iter().map(Stage::name)).join(", "))
             }
             _ => Err(format!("unknown command {name}").into()),
         }
@@ -54,13 +49,18 @@ fn stages(text: &str) -> Result<Vec<Bson>, Box<dyn Error>> {
     }
 }
 
-fn names(stages: &[Stage]) -> String {
-    let name = |stage: &Stage| match stage {
-        Stage::Limit(count) => format!("$limit {count}"),
-        Stage::Sort { limit: Some(limit), .. } => format!("$sort of {limit}"),
-        other => other.name().to_owned(),
-    };
-    stages.iter().map(name).collect::<Vec<_>>().join(", ")
+/// Lets each sort keep only the rows that the `$skip`s and the `$limit` after it need, as a planner does.
+fn with_bounded_sorts(mut pipeline: Pipeline) -> Pipeline {
+    let mut needed: Option<u64> = None;
+    for stage in pipeline.stages.iter_mut().rev() {
+        match stage {
+            Stage::Limit(count) => needed = Some(*count),
+            Stage::Skip(count) => needed = needed.map(|rows| rows.saturating_add(*count)),
+            Stage::Sort { limit, .. } => *limit = needed.take(),
+            _ => needed = None,
+        }
+    }
+    pipeline
 }
 
 /// Runs the stages on raw documents, and checks that trees give the same result.
@@ -102,7 +102,7 @@ fn any_stage() -> impl Strategy<Value = Document> {
 
 pub(crate) fn parsed(stages: Vec<Document>) -> Pipeline {
     let stages: Vec<Bson> = stages.into_iter().map(Bson::Document).collect();
-    legacy::arranged(Pipeline::parse(&stages, &Variables::default()).expect("a valid pipeline"), true)
+    with_bounded_sorts(Pipeline::parse(&stages, &Variables::default()).expect("a valid pipeline"))
 }
 
 /// Rows of a megabyte.
@@ -130,8 +130,9 @@ fn a_sort_above_its_memory_limit_fails_with_code_292() {
 #[test]
 fn a_group_above_its_memory_limit_fails_with_code_292() {
     let group = doc! { "$group": { "_id": null, "all": { "$push": "$text" } } };
-    let pipeline = parsed(vec![group]);
-    for stages in [pipeline.stages.clone(), legacy::split(&pipeline.stages).shard] {
+    let whole = parsed(vec![group]).stages;
+    let (partial, _) = whole[0].halves().expect("shards share a group");
+    for stages in [whole, vec![partial]] {
         let (_, error) = rows_until_refused(&stages);
         assert_eq!(error.code.0, 292);
         assert!(error.message.contains("Exceeded memory limit for $group"), "{error}");

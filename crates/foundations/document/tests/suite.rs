@@ -13,7 +13,6 @@ mod pipeline;
 mod projection;
 mod search;
 mod spill;
-mod split;
 mod steps;
 mod stored_batches;
 mod support;

@@ -18,6 +18,7 @@ mod scripts;
 mod series;
 mod series_reads;
 mod shard;
+mod split;
 mod targets;
 mod transactions;
 mod wildcards;

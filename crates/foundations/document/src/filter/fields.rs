@@ -16,24 +16,6 @@ impl Filter {
         collect(&self.root, &mut fields).then_some(fields)
     }
 
-    /// The conditions that must all hold, if there are several, each with its top-level fields. Those with an expression are
-    /// left out, because a second evaluation may have another result.
-    pub(crate) fn repeatable_conditions(&self) -> impl Iterator<Item = (&Node, BTreeSet<String>)> {
-        let nodes = match &self.root {
-            Node::And(nodes) => nodes.as_slice(),
-            _ => &[],
-        };
-        nodes.iter().filter(|node| !has_expression(node)).filter_map(|node| {
-            let mut fields = BTreeSet::new();
-            collect(node, &mut fields).then_some((node, fields))
-        })
-    }
-
-    /// A filter with the same collation and only these conditions.
-    pub(crate) fn with_conditions(&self, nodes: Vec<Node>) -> Filter {
-        Filter { root: super::parse::conjunction(nodes), collation: self.collation.clone() }
-    }
-
     /// The filter for documents that match both. Only `self` may search.
     #[must_use]
     pub fn and(self, other: Filter) -> Filter {

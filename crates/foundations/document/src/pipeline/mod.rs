@@ -13,7 +13,6 @@ pub mod accumulator;
 mod needs;
 mod paths;
 mod halves;
-pub mod legacy;
 mod router_stage;
 pub mod operator;
 pub mod stage;

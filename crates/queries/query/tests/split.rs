@@ -1,12 +1,14 @@
 //! Pipelines that are split between shards and the router give the same result as the whole pipeline.
 
 use bson::{Bson, Document, doc};
-use document::pipeline::{Pipeline, Row, Stage, legacy};
+use document::filter::Filter;
+use document::pipeline::{Pipeline, Row, Stage};
 use document::sort::SortSpec;
-use document::{DocBuf, validate};
+use document::{DocBuf, Variables, validate};
 use proptest::prelude::*;
+use query::read::ReadSpec;
+use query::tree::{Exchange, LogicalPlan, Merge, ShardStages};
 
-use crate::pipeline::{parsed, run_rows};
 use crate::support::{context, operators, results};
 
 /// Numbers of all types that can be added in any order without rounding.
@@ -125,26 +127,48 @@ fn sent(rows: Vec<Document>) -> Vec<Row> {
     sent.collect()
 }
 
-/// Merges the shards' rows by their sort keys. Of equal rows, those of an earlier shard come first.
-fn merged(mut shards: Vec<Vec<Row>>, merge: Option<&SortSpec>) -> Vec<Row> {
-    let key = |spec: &SortSpec, row: &Row| spec.key(row.as_doc()).expect("the shards have sorted it");
-    if let Some(spec) = merge {
-        for rows in &shards {
-            assert!(rows.is_sorted_by_key(|row| key(spec, row)), "every shard's rows are sorted");
-        }
-    }
-    let mut rows: Vec<Row> = shards.drain(..).flatten().collect();
-    if let Some(spec) = merge {
-        rows.sort_by_cached_key(|row| key(spec, row));
-    }
-    rows
+fn run_rows(stages: &[Stage], rows: Vec<Row>) -> base::Result<Vec<Document>> {
+    results(operators(stages, rows), context())
 }
 
-/// Runs the two parts of a pipeline.
-fn divided(pipeline: &Pipeline, shards: &[Vec<Document>]) -> base::Result<Vec<Document>> {
-    let split = legacy::split(&pipeline.stages);
-    let parts = shards.iter().map(|rows| run_rows(&split.shard, sent(rows.clone())).map(sent));
-    run_rows(&split.router, merged(parts.collect::<base::Result<_>>()?, split.merge.as_ref()))
+/// The exchange and the router's stages. Without a read, the router has all stages.
+fn planned(read: Option<Box<ReadSpec>>, pipeline: &[Document]) -> (Option<Exchange>, Vec<Stage>) {
+    let (given, variables) = (Vec::from_iter(pipeline.iter().map(Bson::from)), Variables::default());
+    let parsed = Pipeline::parse(&given, &variables).expect("a valid pipeline");
+    let mut plan = LogicalPlan::new(read, &given, parsed, None).optimized(&variables).expect("plans");
+    (plan.exchange.take(), plan.into_stages())
+}
+
+/// The rows that a shard sends, each with the sort key of its document if the router merges by that.
+fn shard_rows(exchange: &Exchange, documents: &[Document]) -> base::Result<Vec<(Vec<u8>, Document)>> {
+    let request = exchange.read.parse(context()).expect("a valid read");
+    let part = ShardStages::parse(&exchange.stages, &Variables::default()).expect("a shard can run it");
+    let mut read = vec![Stage::Match(Filter::clone(&request.filter))];
+    read.extend(request.sort.as_deref().map(|spec| Stage::Sort { spec: SortSpec::clone(spec), limit: None }));
+    read.extend(request.limit.map(|limit| Stage::Limit(request.skip + limit)));
+    let found = sent(run_rows(&read, sent(documents.to_vec()))?);
+    if exchange.merge != Merge::Sorted {
+        return Ok(run_rows(&part.stages, found)?.into_iter().map(|row| (Vec::new(), row)).collect());
+    }
+    let (sort, mut rows) = (request.sort.expect("the read has an order"), Vec::new());
+    for document in found {
+        let key = sort.key(document.as_doc()).expect("the shard has sorted it");
+        rows.extend(run_rows(&part.stages, vec![document])?.into_iter().map(|row| (key.clone(), row)));
+    }
+    assert!(rows.is_sorted_by_key(|(key, _)| key), "every shard's rows are sorted");
+    Ok(rows)
+}
+
+/// Runs the two parts of a pipeline. Of rows with equal keys, those of an earlier shard come first.
+fn divided(pipeline: &[Document], shards: &[Vec<Document>]) -> base::Result<Vec<Document>> {
+    let (exchange, router) = planned(Some(Box::default()), pipeline);
+    let exchange = exchange.expect("the plan has a read");
+    let parts = shards.iter().map(|documents| shard_rows(&exchange, documents));
+    let mut rows = parts.collect::<base::Result<Vec<_>>>()?.concat();
+    rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+    let (skip, limit) = (exchange.read.skip, exchange.read.limit.unwrap_or(u64::MAX));
+    let merged = rows.into_iter().skip(skip as usize).take(limit as usize).map(|(_, row)| row);
+    run_rows(&router, sent(merged.collect()))
 }
 
 /// Whether two documents are equal, except for the last digits of finite deviations, at any depth.
@@ -183,9 +207,8 @@ proptest! {
         shards in prop::collection::vec(prop::collection::vec(row(), 0..8), 1..6),
         stages in prop::collection::vec(stage(), 0..6),
     ) {
-        let pipeline = parsed(stages);
-        let whole = run_rows(&pipeline.stages, sent(shards.concat()));
-        let parts = divided(&pipeline, &shards);
+        let whole = run_rows(&planned(None, &stages).1, sent(shards.concat()));
+        let parts = divided(&stages, &shards);
         let (Ok(whole), Ok(parts)) = (&whole, &parts) else {
             prop_assert_eq!(whole.is_ok(), parts.is_ok());
             return Ok(());
@@ -202,7 +225,7 @@ proptest! {
     ) {
         let rows_of = |shard: i32, count: i32| (0..count).map(|row| doc! { "_id": 10 * shard + row }).collect();
         let shards: Vec<Vec<Document>> = (0..).zip(shards).map(|(shard, count)| rows_of(shard, count)).collect();
-        let drawn = divided(&parsed(vec![doc! { "$sample": { "size": size } }]), &shards)?;
+        let drawn = divided(&[doc! { "$sample": { "size": size } }], &shards)?;
         let all = shards.concat();
         prop_assert_eq!(drawn.len(), all.len().min(size as usize));
         let different: std::collections::BTreeSet<String> = drawn.iter().map(Document::to_string).collect();
@@ -213,7 +236,7 @@ proptest! {
     #[test]
     fn an_invalid_partial_row_causes_an_error_and_no_panic(row in row(), parts in prop::collection::vec(value(), 0..4)) {
         let group = doc! { "_id": "$a", "sum": { "$sum": "$b" }, "avg": { "$avg": "$b" }, "last": { "$last": "$b" } };
-        let router = legacy::split(&parsed(vec![doc! { "$group": group }]).stages).router;
+        let (_, router) = planned(Some(Box::default()), &[doc! { "$group": group }]);
         for row in [row.clone(), doc! { "_id": 1, "p": parts }, doc! { "p": [row] }] {
             prop_assert!(run_rows(&router, sent(vec![row])).is_err());
         }
@@ -223,7 +246,7 @@ proptest! {
 #[test]
 fn of_equal_rows_the_earlier_one_stays_on_any_shards() {
     let last = doc! { "$bottomN": { "n": 2, "sortBy": { "v": 1 }, "output": "$_id" } };
-    let pipeline = parsed(vec![doc! { "$group": { "_id": null, "ids": last } }]);
+    let pipeline = [doc! { "$group": { "_id": null, "ids": last } }];
     let rows: Vec<Document> = (0..4).map(|id| doc! { "_id": id, "v": id / 3 }).collect();
     for (first, second) in (0..4).map(|at| rows.split_at(at)) {
         let found = divided(&pipeline, &[first.to_vec(), second.to_vec()]).expect("runs");
@@ -233,7 +256,7 @@ fn of_equal_rows_the_earlier_one_stays_on_any_shards() {
 
 #[test]
 fn a_sum_over_shards_keeps_its_type_and_its_digits() {
-    let pipeline = parsed(vec![doc! { "$group": { "_id": null, "n": { "$sum": "$n" } } }]);
+    let pipeline = [doc! { "$group": { "_id": null, "n": { "$sum": "$n" } } }];
     let total_of = |shards: &[&[Bson]]| {
         let rows = |numbers: &&[Bson]| numbers.iter().map(|number| doc! { "n": number.clone() }).collect();
         let shards: Vec<Vec<Document>> = shards.iter().map(rows).collect();
@@ -252,7 +275,7 @@ fn a_sum_over_shards_keeps_its_type_and_its_digits() {
 #[test]
 fn the_deviation_of_large_numbers_with_small_differences_is_precise_over_shards() {
     let group = doc! { "_id": null, "pop": { "$stdDevPop": "$n" }, "samp": { "$stdDevSamp": "$n" } };
-    let pipeline = parsed(vec![doc! { "$group": group }]);
+    let pipeline = [doc! { "$group": group }];
     let shards: Vec<Vec<Document>> = (0..4)
         .map(|shard| (0..25).map(|n| doc! { "n": 1e9 + f64::from(shard * 25 + n) }).collect())
         .collect();
@@ -268,9 +291,26 @@ fn the_deviation_of_large_numbers_with_small_differences_is_precise_over_shards(
 #[test]
 fn merging_groups_above_the_memory_limit_fails_with_code_292() {
     let group = doc! { "_id": null, "all": { "$push": "$text" } };
-    let router = legacy::split(&parsed(vec![doc! { "$group": group }]).stages).router;
+    let (_, router) = planned(Some(Box::default()), &[doc! { "$group": group }]);
     assert!(matches!(router.as_slice(), [Stage::MergeGroups(_)]));
     let rows = (0..1_000).map(|_| Row::Tree(doc! { "_id": null, "p": [["x".repeat(1024 * 1024)]] }));
     let refused = results(operators(&router, rows), context()).err();
     assert_eq!(refused.map(|error| error.code.0), Some(292));
+}
+
+#[test]
+fn a_stage_does_not_fail_for_rows_or_orders_that_the_result_does_not_need() {
+    let run = |rows: &[Document], pipeline: &[Document]| {
+        divided(pipeline, &[rows.to_vec()]).map_err(|error| error.message)
+    };
+    let rows = [doc! { "_id": 1 }, doc! { "_id": 2, "a": 1 }];
+    let merging = doc! { "$replaceWith": { "$mergeObjects": ["$a"] } };
+    assert_eq!(run(&rows, &[merging, doc! { "$limit": 1 }]), Ok(vec![doc! {}]));
+    let converting = doc! { "$set": { "x": { "$toInt": { "$concat": ["x", "$a"] } } } };
+    assert_eq!(run(&rows, &[converting, doc! { "$match": { "a": 5 } }]), Ok(Vec::new()));
+
+    let rows = [doc! { "_id": 1 }, doc! { "_id": 2, "a": [1], "b": [1] }];
+    let sorts = [doc! { "$sort": { "a": 1, "b": 1 } }, doc! { "$sort": { "_id": -1 } }];
+    assert_eq!(run(&rows, &sorts), Ok(rows.iter().rev().cloned().collect()));
+    assert_eq!(run(&rows, &sorts[..1]), Err("cannot sort with keys that are parallel arrays".to_owned()));
 }
