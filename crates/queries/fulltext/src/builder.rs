@@ -29,7 +29,7 @@ impl Kind for Definition {
     }
 
     fn revision(&self) -> u32 {
-        self.revision as u32
+        Revision::Second as u32
     }
 
     fn needs_new_row(&self, document: DocRef<'_>) -> bool {
@@ -73,11 +73,9 @@ impl Builder for SegmentBuilder<'_> {
         }
         self.shape_steps.set_limit(Some(geo::DOCUMENT_STEPS_MAX));
         self.exceeded.clear();
-        if !self.is_legacy() {
-            omissions::of_whole(self.definition, document)
-                .iter()
-                .for_each(|name| self.inverter.note_omission(name));
-        }
+        omissions::of_whole(self.definition, document)
+            .iter()
+            .for_each(|name| self.inverter.note_omission(name));
         self.row(Level::ROOT, document, out)?;
         self.shape_bytes = out.position();
         Ok(())
@@ -97,10 +95,6 @@ impl Builder for SegmentBuilder<'_> {
 impl<'a> SegmentBuilder<'a> {
     fn has_full_run(&self) -> bool {
         self.inverter.memory_bytes() >= self.definition.size.run_bytes
-    }
-
-    fn is_legacy(&self) -> bool {
-        self.definition.revision == Revision::First
     }
 
     fn row(&mut self, level: Level, document: DocRef<'_>, out: &mut Output) -> Result<()> {
@@ -126,7 +120,7 @@ impl<'a> SegmentBuilder<'a> {
             let length = descend(&mut self.path, name);
             if self.path.len() > PATH_BYTES_MAX {
                 self.note(Limit::PathBytes);
-            } else if !self.value(value, types, out)? && !self.is_legacy() {
+            } else if !self.value(value, types, out)? {
                 self.mark_presence();
             }
             self.path.truncate(length);
@@ -137,10 +131,6 @@ impl<'a> SegmentBuilder<'a> {
     /// Returns whether a field of the path has the row now.
     fn value(&mut self, value: Value<'_>, types: &'a Types, out: &mut Output) -> Result<bool> {
         match value {
-            Value::Array(array) if self.is_legacy() && legacy::omits(array, types) => {
-                self.omit(Content::Scalars);
-                Ok(true)
-            }
             Value::Array(array) => array
                 .iter()
                 .try_fold(false, |has_row, element| Ok(self.value(element, types, out)? | has_row)),
@@ -158,8 +148,7 @@ impl<'a> SegmentBuilder<'a> {
         let mut has_row = types.embedded.is_some();
         if let Some(geo) = types.geo {
             out.check()?;
-            let (with_shapes, revision) = (geo == GeoType::Shapes, self.definition.revision);
-            has_row |= match geo::terms(document, with_shapes, revision, &self.shape_steps, out) {
+            has_row |= match geo::terms(document, geo == GeoType::Shapes, &self.shape_steps, out) {
                 Err(Failure::Error(error)) if error.code == Code::STEP_LIMIT_EXCEEDED => {
                     self.omit(Content::Locations);
                     true
@@ -183,7 +172,7 @@ impl<'a> SegmentBuilder<'a> {
     }
 
     fn string(&mut self, text: &str, types: &Types) {
-        let (mut lacks_tokens, is_cut, revision) = (false, Cell::new(false), self.definition.revision);
+        let (mut lacks_tokens, is_cut) = (false, Cell::new(false));
         for (multi, string) in types.strings.iter().filter(|(_, string)| string.indexes(text)) {
             if let Some(mut writer) = self.writer(Content::Text(multi), string.detail, string.has_norms) {
                 let positions = string.analyzer.analyze_noting(text, &is_cut, &mut |token| {
@@ -195,7 +184,7 @@ impl<'a> SegmentBuilder<'a> {
         if let Some((autocomplete, _)) = &types.autocomplete
             && let Some(mut writer) = self.writer(Content::Autocomplete, Detail::Frequencies, true)
         {
-            let positions = autocomplete.analyze(text, revision, &is_cut, &mut |token| {
+            let positions = autocomplete.analyze(text, Revision::Second, &is_cut, &mut |token| {
                 writer.add(token.text.as_bytes(), token.position)
             });
             lacks_tokens |= !writer.end_text(positions);
@@ -215,7 +204,7 @@ impl<'a> SegmentBuilder<'a> {
     /// Records the first path at which the document exceeds a limit.
     #[cold]
     fn note(&mut self, limit: Limit) {
-        if !self.is_legacy() && !self.exceeded.contains(&limit) {
+        if !self.exceeded.contains(&limit) {
             self.exceeded.push(limit);
             self.name.set(self.level, first_chars(&self.path, PATH_BYTES_MAX), Content::Beyond(limit));
             self.inverter.note_omission(&self.name);

@@ -13,7 +13,6 @@ use crate::analysis::{Analyzer, Analyzers, Autocomplete, GramKind, Grams};
 use crate::argument::Argument;
 use crate::field::{Level, check_path, descend};
 use crate::mapping::{Detail, GeoType, Mapping, Normalizer, NumberType, Similarity, StringType, Types};
-use crate::revision::Revision;
 use crate::segment_size::SegmentSize;
 use crate::stored_source::StoredSource;
 
@@ -45,7 +44,6 @@ pub struct Definition {
     scopes: Vec<Scope>,
     pub(crate) stored_source: Option<StoredSource>,
     pub(crate) synonyms: BTreeMap<String, SynonymMapping>,
-    pub(crate) revision: Revision,
     pub(crate) size: SegmentSize,
 }
 
@@ -91,15 +89,14 @@ impl Definition {
                 .map_or(Ok(None), |option| StoredSource::parse(&option))?,
             synonyms: parser.synonyms(&root)?,
             scopes: parser.scopes,
-            revision: Revision::Second,
             size: SegmentSize::DEFAULT,
         })
     }
 
-    /// The same, with segments of this revision and this size.
+    /// The same, with segments of this size.
     #[must_use]
-    pub fn building(self, revision: Revision, size: SegmentSize) -> Definition {
-        Definition { revision, size, ..self }
+    pub fn building(self, size: SegmentSize) -> Definition {
+        Definition { size, ..self }
     }
 
     /// The collection that has the synonyms of a mapping, in the database of the index.

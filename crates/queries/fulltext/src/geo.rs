@@ -16,7 +16,6 @@ use crate::argument::Argument;
 use crate::dictionary::FieldNumber;
 use crate::field::Level;
 use crate::reader::{Reader, RowSet};
-use crate::revision::Revision;
 use crate::scalar::{TermRange, ordered};
 
 const CELL_BYTES: usize = 8;
@@ -36,11 +35,10 @@ pub(crate) fn has_type(object: DocRef<'_>, with_shapes: bool) -> bool {
 pub(crate) fn terms(
     object: DocRef<'_>,
     with_shapes: bool,
-    revision: Revision,
     steps: &StepCounter,
     out: &mut Output,
 ) -> Result<Vec<Vec<u8>>> {
-    let members = if revision == Revision::First { Vec::new() } else { member_points(object) };
+    let members = member_points(object);
     let (is_whole, mut terms) = (has_type(object, with_shapes), Vec::new());
     if !is_whole && members.is_empty() {
         return Ok(terms);

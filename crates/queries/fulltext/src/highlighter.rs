@@ -19,6 +19,7 @@ use crate::field::{Content, FieldName, fits, visit_strings};
 use crate::highlight::{Options, Passage};
 use crate::plan::{Plan, Tokens};
 use crate::query::TextPath;
+use crate::revision::Revision;
 use crate::sought::Sought;
 
 /// For the highlights of one document. Each part of a passage counts with `PART_BYTES` more.
@@ -125,7 +126,7 @@ impl Highlighter {
                 let completed = Sought::new(grams.iter().copied(), cx)?.passages(
                     values,
                     &self.options,
-                    &|text, emit| autocomplete.analyze(text, definition.revision, &Cell::new(false), emit),
+                    &|text, emit| autocomplete.analyze(text, Revision::Second, &Cell::new(false), emit),
                 )?;
                 found = if completed.is_empty() { found } else { completed };
             }

@@ -1,6 +1,6 @@
 //! How the first revision of terms differs from the second.
 //!
-//! Invariant: if [`needs_new_row`] says no, both revisions write the same for the document. It walks as the builder does, but inverts nothing.
+//! Invariant: if [`needs_new_row`] says no, both revisions have the same terms for the document. It walks as the builder does, but inverts nothing.
 
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,7 +19,7 @@ use crate::{geo, omissions};
 const VECTOR_LENGTH_MIN: usize = 128;
 
 /// Whether the first revision takes an array for an embedding, and leaves it out.
-pub(crate) fn omits(array: ArrayRef<'_>, types: &Types) -> bool {
+fn omits(array: ArrayRef<'_>, types: &Types) -> bool {
     let add = |doubles, element: Value<'_>| {
         element.is_number().then(|| doubles + usize::from(matches!(element, Value::Double(_))))
     };

@@ -110,7 +110,7 @@ impl<'a> Planner<'a> {
             cx,
             memory: cx.memory.clone(),
             level: Level::ROOT,
-            oldest: oldest.min(definition.revision),
+            oldest,
             terms: 0,
             repeated_terms: 0,
             patterns: BTreeMap::new(),

@@ -7,7 +7,7 @@ use segments::Segment;
 /// A later one finds all that an earlier one does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Revision {
-    /// For clusters before version 15.
+    /// Releases before cluster version 15 have written it. It is only read.
     First = 0,
     /// Adds long arrays of doubles, the presence of values without terms, the points of multi-part geometries, and more causes of
     /// omissions. Autocomplete adds short words, and folds case with diacritics.

@@ -10,7 +10,7 @@ use base::versions::Feature;
 use base::{CollectionId, MemoryBudget, NodeId, Result, ShardId};
 use catalog::{Catalog, CollectionRecord, CollectionState, SearchIndexKind, SearchIndexRecord};
 use document::{DocRef, EvalContext};
-use fulltext::{Omissions, Revision, SegmentSize};
+use fulltext::{Omissions, SegmentSize};
 use parking_lot::Mutex;
 use query::encoding::{decode_document, document_range};
 use segments::{DefinitionHash, Documents, Index, Kind, Segments};
@@ -124,7 +124,7 @@ impl SearchIndexes {
             SearchIndexKind::Text => {
                 let parsed = fulltext::Definition::parse(DocRef::Tree(&index.definition))?;
                 Definition::Text(Arc::new(
-                    parsed.building(Revision::Second, SegmentSize::for_cache(self.segments.cache_bytes())),
+                    parsed.building(SegmentSize::for_cache(self.segments.cache_bytes())),
                 ))
             }
             SearchIndexKind::Vector => {

@@ -1,17 +1,53 @@
-//! Segments with the first revision of terms, as clusters before version 15 write them.
+//! Segments with the first revision of terms, as releases before cluster version 15 have written them.
+//!
+//! The files in `tests/first_revision` were recorded with the writer of that revision, which no longer exists. They hold only for the
+//! definition and the documents here.
 
 use std::sync::Arc;
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, bson, doc};
+use document::DocRef;
 use fastrand::Rng;
-use fulltext::{Definition, Revision, SegmentSize};
-use segments::{Kind, Result};
+use fulltext::Definition;
+use segments::{Builder, Kind, Output, Result};
 
 use crate::collection::Collection;
 use crate::replica::Replica;
 
-fn definition(revision: Revision) -> Result<Definition> {
+/// The segment of the 100 documents of the first test.
+const SEGMENT: &[u8] = include_bytes!("../first_revision/segment");
+/// For each document that [`fields`] generates from the seed 0, the CRC-32 of a segment with only this document, little-endian.
+const CHECKSUMS: &[u8; 8_000] = include_bytes!("../first_revision/checksums");
+
+/// An index of the first revision, whose builder writes [`SEGMENT`].
+struct Recorded;
+
+impl Kind for Recorded {
+    fn reads(&self, _: &str) -> bool {
+        true
+    }
+
+    fn builder(&self) -> Box<dyn Builder + '_> {
+        Box::new(Recorded)
+    }
+}
+
+impl Builder for Recorded {
+    fn add(&mut self, _: DocRef<'_>, _: &mut Output) -> Result<()> {
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    fn finish(self: Box<Self>, out: &mut Output) -> Result<()> {
+        out.append(SEGMENT)
+    }
+}
+
+fn definition() -> Result<Definition> {
     let fields = doc! {
         "name": { "type": "autocomplete", "analyzer": "lucene.keyword" },
         "title": { "type": "autocomplete", "minGrams": 3 },
@@ -20,15 +56,13 @@ fn definition(revision: Revision) -> Result<Definition> {
         "area": { "type": "geo", "indexShapes": true },
         "items": { "type": "embeddedDocuments", "dynamic": true },
     };
-    let parsed = Definition::parse((&doc! { "mappings": { "dynamic": true, "fields": fields } }).into())?;
-    Ok(parsed.building(revision, SegmentSize::DEFAULT))
+    Ok(Definition::parse((&doc! { "mappings": { "dynamic": true, "fields": fields } }).into())?)
 }
 
 /// Starts the replica again with the second revision.
 fn upgrade(collection: &mut Collection) -> Result<()> {
     let Replica { disk, files, store, .. } = collection.shards.remove(0);
     store.flush()?;
-    collection.definition = Arc::new(definition(Revision::Second)?);
     collection.shards.push(Replica::open(collection.definition.clone(), disk, files));
     Ok(())
 }
@@ -41,7 +75,8 @@ fn segments(collection: &Collection) -> Vec<(u32, u32, u32)> {
 
 #[test]
 fn old_segments_serve_until_the_rows_that_change_are_built_again() -> Result<()> {
-    let mut collection = Collection::of(definition(Revision::First)?, 1)?;
+    let mut collection = Collection::of(definition()?, 0)?;
+    collection.shards.push(Replica::new(Arc::new(Recorded)));
     let changing = [
         doc! { "name": "Blue Moon" },
         doc! { "title": "Oz" },
@@ -102,19 +137,16 @@ fn fields(rng: &mut Rng, depth: u32) -> Document {
 
 #[test]
 fn exactly_the_documents_with_other_terms_need_a_new_row() -> Result<()> {
-    let rng = &mut Rng::with_seed(crate::seed::seed());
-    let [first, second] = [Arc::new(definition(Revision::First)?), Arc::new(definition(Revision::Second)?)];
-    for _ in 0..200 {
+    let (rng, definition) = (&mut Rng::with_seed(0), Arc::new(definition()?));
+    for first in CHECKSUMS.as_chunks().0 {
         let mut document = fields(rng, 2);
         document.insert("_id", 0);
-        let bytes = |definition: &Arc<Definition>| {
-            let replica = Replica::new(definition.clone());
-            replica.put([document.clone()]);
-            let snapshot = replica.snapshot();
-            let file = snapshot.segments()[0].file();
-            file.read(0, file.bytes() as usize)
-        };
-        assert_eq!(second.needs_new_row((&document).into()), bytes(&first)? != bytes(&second)?, "{document}");
+        let replica = Replica::new(definition.clone());
+        replica.put([document.clone()]);
+        let snapshot = replica.snapshot();
+        let file = snapshot.segments()[0].file();
+        let second = crc32fast::hash(&file.read(0, file.bytes() as usize)?).to_le_bytes();
+        assert_eq!(definition.needs_new_row((&document).into()), *first != second, "{document}");
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bson::{Document, doc};
 use fastrand::Rng;
-use fulltext::{Definition, Revision, SegmentSize};
+use fulltext::{Definition, SegmentSize};
 use segments::Result;
 
 use crate::plain::Item;
@@ -14,7 +14,7 @@ use crate::replica::Replica;
 fn segments(documents: &[Document], size: SegmentSize) -> Result<Vec<Vec<u8>>> {
     let fields = doc! { "children": { "type": "embeddedDocuments", "dynamic": true }, "place": { "type": "geo", "indexShapes": true } };
     let definition = Definition::parse((&doc! { "mappings": { "dynamic": true, "fields": fields } }).into())?;
-    let replica = Replica::new(Arc::new(definition.building(Revision::Second, size)));
+    let replica = Replica::new(Arc::new(definition.building(size)));
     replica.put(documents.iter().cloned());
     let snapshot = replica.snapshot();
     let files = snapshot.segments().iter().map(|segment| segment.file());
