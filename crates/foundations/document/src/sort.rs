@@ -126,7 +126,7 @@ impl SortSpec {
     }
 
     /// The order of `$vectorSearch`: the most similar vectors first.
-    pub fn by_vector_score() -> SortSpec {
+    pub(crate) fn by_vector_score() -> SortSpec {
         SortSpec { keys: vec![(metadata_path("vectorSearchScore"), SortDirection::Descending)] }
     }
 

@@ -12,13 +12,12 @@ use bson::{Bson, Document};
 use bytes::Bytes;
 use catalog::IndexSpec;
 use document::filter::Filter;
-use document::metadata::{Metadata, MetadataField};
+use document::metadata::MetadataField;
 use document::number::Number;
 use document::pipeline::{NeededFields, fields_of_read};
 use document::projection::Projection;
 use document::script::Scripts;
 use document::sort::SortSpec;
-use document::vector::WantedVector;
 use document::{Collation, DocBuf, DocRef, EvalContext, Value, Variables};
 use minicbor::data::Type;
 use minicbor::encode::Write;
@@ -140,8 +139,6 @@ pub struct ReadRequest {
     pub demand: Demand,
     /// The only top-level fields that the filter, the sort and the reader need. The documents of the read may lack the others.
     pub fields: NeededFields,
-    /// The vector by whose similarity the sort ranks the documents.
-    pub similar: Option<Arc<WantedVector>>,
     /// The context in which the filter is evaluated.
     pub context: EvalContext,
 }
@@ -245,12 +242,6 @@ impl ReadRequest {
         if sort.metadata().next().is_none() {
             return sort.key_by(document, self.collation());
         }
-        if let Some(wanted) = &self.similar {
-            let score = wanted.score(document, &self.context)?;
-            let metadata =
-                score.map(|score| Metadata::default().with(MetadataField::VectorSearchScore, score));
-            return sort.key_with(document, metadata.as_ref(), self.collation());
-        }
         let metadata = match self.filter.metadata(document, &self.context) {
             // The read pauses between documents, not while it sorts one.
             Err(error) if error.code == Code::STEP_LIMIT_EXCEEDED => {
@@ -279,7 +270,6 @@ impl ReadRequest {
             is_explained: false,
             demand: Demand::Documents,
             fields: None,
-            similar: None,
             context,
         }
     }

@@ -235,6 +235,11 @@ impl ShardIndex {
         self.spec.options.collation().is_simple() || matches!(self.sort_keys, 0 | SORT_KEYS)
     }
 
+    /// Whether reads can use the index: it has exactly the entries that this program computes for the documents.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.state == IndexState::Ready && self.has_known_keys() && !self.spec.is_obsolete()
+    }
+
     /// Whether a plan that uses it fits this index of another shard too.
     pub(crate) fn is_read_like(&self, other: &ShardIndex) -> bool {
         let facts = |index: &ShardIndex| {

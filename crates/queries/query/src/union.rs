@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 
 use base::LogIndex;
 use bytes::Bytes;
-use catalog::IndexState;
 use document::key;
 use storage::{Cursor, Direction, KeyRange, Pair, Result, Scan, View};
 
@@ -82,8 +81,7 @@ pub fn hash_of(key: &[u8]) -> Option<u64> {
 
 /// What a read may assume of an index in both shards. `None` if it cannot use it.
 fn common(ours: &ShardIndex, theirs: &ShardIndex) -> Option<ShardIndex> {
-    let is_ready = |index: &ShardIndex| index.state == IndexState::Ready && index.has_known_keys();
-    let mut both = Some(ours).filter(|ours| is_ready(ours) && is_ready(theirs))?.clone();
+    let mut both = Some(ours).filter(|ours| ours.is_readable() && theirs.is_readable())?.clone();
     both.add_novelties(theirs);
     Some(both)
 }

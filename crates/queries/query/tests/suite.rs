@@ -11,6 +11,7 @@ mod fetch_ahead;
 mod generator;
 mod index_options;
 mod many_indexes;
+mod obsolete_indexes;
 mod positions;
 mod properties;
 mod requests;

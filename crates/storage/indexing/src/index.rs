@@ -124,7 +124,7 @@ pub enum KeyKind {
     Plane,
     /// `"text"`: by the terms of the texts in [`IndexOptions::text`]. The path is [`KeyKind::TEXT_PATH`].
     Text,
-    /// By the number of elements of its vector, which the entry has in packed form. Only implicit indexes have it.
+    /// The field of an implicit index that [is obsolete](IndexSpec::is_obsolete).
     Vector,
 }
 
@@ -224,6 +224,11 @@ impl<Id> IndexSpec<Id> {
     /// Whether this is that one or [`IndexSpec::unique_ids_index`]. No other implicit index is unique.
     pub fn is_unique_ids_index(&self) -> bool {
         self.options.is_implicit && self.options.unique
+    }
+
+    /// Whether only earlier releases have maintained and read such an index. Its entries may be outdated until it is dropped.
+    pub fn is_obsolete(&self) -> bool {
+        self.key.iter().any(|(_, kind)| *kind == KeyKind::Vector)
     }
 
     /// The name that the error for a duplicate key has.

@@ -6,11 +6,9 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use bson::Bson;
 use document::Collation;
 use document::filter::Filter;
 use document::sort::SortSpec;
-use document::vector::WantedVector;
 
 use crate::bounds::Bounds;
 
@@ -21,8 +19,6 @@ pub struct TopK<'r> {
     pub filter: &'r Filter,
     /// Its sort.
     pub sort: Option<&'r SortSpec>,
-    /// The vector by whose similarity the sort ranks the documents.
-    pub similar: Option<&'r Arc<WantedVector>>,
     /// How strings compare in it.
     pub collation: &'r Collation,
     /// How many documents it needs.
@@ -41,8 +37,6 @@ pub enum Search {
     },
     /// Reads the entries, and fetches their documents by descending upper bounds of their scores.
     BestFirst {
-        /// The first field of the entries to read. `None` for the entries within the bounds of the filter.
-        prefix: Option<Bson>,
         /// What an entry tells about the score.
         scores: Arc<dyn ScoreBounds>,
     },
@@ -74,7 +68,4 @@ pub struct Area {
 pub trait ScoreBounds: Debug + Send + Sync {
     /// The bound of an entry with this payload. `None` if it tells none.
     fn of_entry(&self, payload: &[u8]) -> Option<f32>;
-
-    /// Whether a document has only one entry, so that it can be fetched before all entries were read.
-    fn has_single_entries(&self) -> bool;
 }

@@ -397,15 +397,7 @@ impl Views {
             self.cluster.replicas.shard_of(shard_ref)?,
         );
         let (start, demand) = (Position::default(), Demand::Documents);
-        let all = ReadRequest {
-            sort: None,
-            skip: 0,
-            limit: None,
-            after: start,
-            demand,
-            similar: None,
-            ..request.clone()
-        };
+        let all = ReadRequest { sort: None, skip: 0, limit: None, after: start, demand, ..request.clone() };
         let mut slices = 0;
         for (view, state) in [(view, state.as_ref()), (&after.0, &after.1)] {
             let Ok(plan) = self.cluster.replicas.step(shard_ref.shard, plan(state, view, &all)) else {

@@ -13,7 +13,7 @@ use crate::path::Path;
 use crate::value::{DocRef, Value};
 
 /// The greatest number of dimensions of a vector.
-pub(super) const DIMENSIONS_MAX: i64 = 8192;
+const DIMENSIONS_MAX: i64 = 8192;
 
 /// A parsed definition.
 #[derive(Clone, Debug, Default, PartialEq)]

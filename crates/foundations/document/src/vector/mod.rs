@@ -4,17 +4,17 @@
 //! score of a similarity is greater for more similar vectors, and between 0 and 1, as MongoDB documents it.
 //!
 //! `index` has the definition that says which fields are vectors, `filter` the conditions that a search can have, and
-//! `packed` the form of a vector in an index entry.
+//! `wanted` the vector that a search looks for.
 
 mod filter;
 mod index;
-mod packed;
+mod wanted;
 
 use base::{Code, Error, Result};
 use bson::Bson;
 
 pub use index::{VectorField, VectorIndex};
-pub use packed::{WantedVector, pack};
+pub use wanted::WantedVector;
 
 use crate::display::show_value;
 use crate::value::{ArrayRef, DocRef, Value};

@@ -114,9 +114,9 @@ impl BestFirst {
     fn gather(&mut self, cx: &mut ShardContext) -> Result<(), Failure> {
         while self.is_gathering {
             match self.source.next(cx)? {
-                Next::Entry => self.is_gathering = self.candidates.add(self.source.reached.entry())?,
+                Next::Entry => self.candidates.add(self.source.reached.entry())?,
                 Next::Paused => return Ok(()),
-                _ => (self.candidates.has_all, self.is_gathering) = (true, false),
+                _ => self.is_gathering = false,
             }
         }
         self.candidates.order();
@@ -136,11 +136,9 @@ impl BestFirst {
         }
         cx.keys.clear();
         let mut batch = Batch::default();
-        while cx.has_room(&batch, wanted) {
+        while !self.is_gathering && cx.has_room(&batch, wanted) {
             let Some(key) = self.unfinished.take().or_else(|| self.next_key(cx)) else {
-                self.candidates.dismiss();
-                self.is_gathering = true;
-                return Ok((batch, Flow::done_if(self.candidates.has_all)));
+                return Ok((batch, Flow::Done));
             };
             self.unfinished = offer(&mut self.source, key, &mut batch, cx)?;
         }

@@ -6,7 +6,7 @@
 
 use base::{IndexId, StepCounter};
 use bytes::Bytes;
-use catalog::{IndexState, TimeSeries};
+use catalog::TimeSeries;
 use document::validator::Validator;
 use document::{DocRef, EvalContext};
 use storage::{Direction, Fault, View};
@@ -65,11 +65,7 @@ pub fn validate(
             return Ok(report);
         }
     }
-    let ready: Vec<&ShardIndex> = state
-        .indexes
-        .iter()
-        .filter(|index| index.state == IndexState::Ready && index.has_known_keys())
-        .collect();
+    let ready: Vec<&ShardIndex> = state.indexes.iter().filter(|index| index.is_readable()).collect();
     let mut expected = vec![0_u64; ready.len()];
     let (mut found, is_series) = (Count::default(), state.options.time_series.is_some());
     for pair in series::documents(state, view) {

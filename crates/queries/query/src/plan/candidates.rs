@@ -10,8 +10,6 @@ use indexing::search::ScoreBounds;
 
 use crate::encoding::{self, IndexEntry};
 
-/// The entries whose documents are fetched before further ones are read, if each document has only one.
-const ENTRIES_MAX: usize = 100_000;
 /// More than the errors of rounding in a sum of scores.
 const MARGIN: f64 = 1.000_01;
 
@@ -24,25 +22,16 @@ pub(crate) struct Candidates {
     entries: Vec<(f32, usize, usize)>,
     /// The same for the documents that were not taken yet. The bits of numbers that are not negative have their order.
     best: BinaryHeap<(u32, usize, usize)>,
-    /// Whether the scan has ended.
-    pub(crate) has_all: bool,
     memory: Reservation,
 }
 
 impl Candidates {
     pub(super) fn new(scores: Arc<dyn ScoreBounds>, memory: Reservation) -> Candidates {
-        Candidates {
-            scores,
-            ids: Vec::new(),
-            entries: Vec::new(),
-            best: BinaryHeap::new(),
-            has_all: false,
-            memory,
-        }
+        Candidates { scores, ids: Vec::new(), entries: Vec::new(), best: BinaryHeap::new(), memory }
     }
 
-    /// Adds an entry. Returns whether there is room for more. Fails with `ExceededMemoryLimit` (146).
-    pub(crate) fn add(&mut self, entry: IndexEntry<'_>) -> base::Result<bool> {
+    /// Adds an entry. Fails with `ExceededMemoryLimit` (146).
+    pub(crate) fn add(&mut self, entry: IndexEntry<'_>) -> base::Result<()> {
         let bound = self.scores.of_entry(entry.payload);
         let start = self.ids.len();
         self.ids.extend_from_slice(entry.id);
@@ -55,7 +44,7 @@ impl Candidates {
             self.memory
                 .set(self.ids.capacity() + 2 * self.entries.capacity() * size_of::<(f32, usize, usize)>())?;
         }
-        Ok(self.entries.len() < ENTRIES_MAX || !self.scores.has_single_entries())
+        Ok(())
     }
 
     /// Orders the entries that were added, so that their documents can be taken.
@@ -80,11 +69,5 @@ impl Candidates {
     pub(crate) fn take(&mut self) -> Option<Vec<u8>> {
         let (_, start, end) = self.best.pop()?;
         Some([&[encoding::TAG_DOCUMENT], &self.ids[start..end]].concat())
-    }
-
-    /// Forgets the documents that were not taken.
-    pub(crate) fn dismiss(&mut self) {
-        self.best.clear();
-        self.ids.clear();
     }
 }

@@ -13,7 +13,7 @@ use indexing::normal::normalized;
 use storage::Direction;
 
 use super::cost::Goal;
-use super::{Access, IndexAccess, Plan, by_id, id_index, is_readable, without_empty};
+use super::{Access, IndexAccess, Plan, by_id, id_index, without_empty};
 use crate::Failure;
 use crate::position::{Bookmark, Mark, Position, ScanPlace, Scanned, UsedIndex};
 use crate::state::{ShardIndex, ShardState};
@@ -111,7 +111,7 @@ fn index_access(
     let current = if used.id == IndexId(0) {
         id_index(state).clone()
     } else {
-        state.index(used.id).filter(|index| is_readable(index)).ok_or_else(gone)?.clone()
+        state.index(used.id).filter(|index| index.is_readable()).ok_or_else(gone)?.clone()
     };
     if used.multikey.len() != current.spec.key.len() {
         return Err(foreign());

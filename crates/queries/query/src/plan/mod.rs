@@ -369,12 +369,7 @@ fn readable(state: &ShardState) -> Vec<&ShardIndex> {
 
 /// All complete indexes except the one on `_id`.
 fn ready(state: &ShardState) -> impl Iterator<Item = &ShardIndex> {
-    state.indexes.iter().filter(|index| is_readable(index) && index.spec.id != IndexId(0))
-}
-
-/// Whether reads can use the index.
-fn is_readable(index: &ShardIndex) -> bool {
-    index.state == IndexState::Ready && index.has_known_keys()
+    state.indexes.iter().filter(|index| index.is_readable() && index.spec.id != IndexId(0))
 }
 
 fn finish(access: IndexAccess, sort: Option<&SortSpec>, rejected: Vec<Access>) -> Plan {

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use base::Result;
 use indexing::Required;
-use indexing::bounds::Bounds;
 use indexing::conditions::Conditions;
 use indexing::search::{Search, TopK};
 
-use super::{Access, Candidates, IndexAccess, Plan, Widening, first_field_ranges, readable};
+use super::{Access, Candidates, IndexAccess, Plan, Widening, readable};
 use crate::read::ReadRequest;
 use crate::state::{ShardIndex, ShardState};
 
@@ -67,14 +66,8 @@ fn ranked_scan(chosen: &Access, state: &ShardState, request: &ReadRequest) -> Op
             // The bound of a document is that of its nearest entry.
             scan.repeats = false;
         }
-        Search::BestFirst { prefix, .. } => {
-            // The bound of a document needs all its entries.
-            scan.repeats = false;
-            if let Some(prefix) = prefix {
-                scan.ranges = first_field_ranges(&scan.index, &Bounds::point(prefix.clone()));
-                (scan.is_exact, scan.gap) = (false, None);
-            }
-        }
+        // The bound of a document needs all its entries.
+        Search::BestFirst { .. } => scan.repeats = false,
     }
     Some(IndexAccess { search: Some(search), ..scan })
 }
@@ -83,7 +76,6 @@ fn top_k(request: &ReadRequest) -> TopK<'_> {
     TopK {
         filter: &request.filter,
         sort: request.sort.as_deref(),
-        similar: request.similar.as_ref(),
         collation: request.collation(),
         needed: request.limit.unwrap_or(0).saturating_add(request.skip),
     }
@@ -103,7 +95,7 @@ impl Ranking {
             Search::Widening { field, areas } => {
                 Ranking::Widening(Widening::new(access, *field, areas, request.context.memory.clone()))
             }
-            Search::BestFirst { scores, .. } => {
+            Search::BestFirst { scores } => {
                 Ranking::BestFirst(Candidates::new(Arc::clone(scores), request.context.memory.clone()))
             }
         })

@@ -13,8 +13,6 @@ use minicbor::{Decode, Encode};
 use super::light::light_input_bytes;
 use crate::read::ReadRequest;
 
-/// The greatest limit of a search for vectors for which the read finds the best documents. Otherwise the stage compares all.
-const SORTED_VECTORS_MAX: u64 = 1_000;
 /// The most stages that a shard runs for one pipeline of a `$facet`. Each takes room on the stack.
 pub(super) const FACET_STAGES_MAX: usize = 16;
 
@@ -129,13 +127,7 @@ impl ShardStages {
                 (request.filter, request.is_geo_near) = (Arc::new(stage.filter()), true);
                 request.sort = (!self.is_blocking()).then(|| Arc::new(SortSpec::by_distance()));
             }
-            Some(Stage::PartialVectorSearch(search)) => {
-                request.filter = Arc::clone(search.filter());
-                if let Some(wanted) = search.wanted().filter(|_| search.limit() <= SORTED_VECTORS_MAX) {
-                    request.sort = Some(Arc::new(SortSpec::by_vector_score()));
-                    (request.limit, request.similar) = (Some(search.limit()), Some(Arc::new(wanted)));
-                }
-            }
+            Some(Stage::PartialVectorSearch(search)) => request.filter = Arc::clone(search.filter()),
             _ => request.need_only(None, needed_fields(self.stages.iter(), &request.context.variables)),
         }
     }

@@ -11,7 +11,7 @@ pub(super) mod geo;
 mod hashed;
 mod ordered;
 pub(super) mod text;
-pub(crate) mod vector;
+mod vector;
 pub(crate) mod wildcard;
 
 use base::versions::ClusterVersion;
@@ -30,9 +30,9 @@ use crate::bounds::Bounds;
 use crate::conditions::Conditions;
 use crate::search::{Search, TopK};
 
-/// All kinds, in the order in which they may claim a field of a key pattern.
-pub(super) const ALL: [&dyn IndexKind; 6] =
-    [&text::Text, &wildcard::Wildcard, &geo::Geo, &hashed::Hashed, &vector::Vector, &ordered::Ordered];
+/// All kinds that can be created, in the order in which they may claim a field of a key pattern.
+pub(super) const ALL: [&dyn IndexKind; 5] =
+    [&text::Text, &wildcard::Wildcard, &geo::Geo, &hashed::Hashed, &ordered::Ordered];
 
 /// The newest value of a [`Properties::version_option`]. All versions are built as this one.
 pub(super) const VERSION: i32 = 3;

@@ -165,17 +165,13 @@ impl IndexKind for Text {
             .filter(|(_, direction)| is_chosen && *direction == SortDirection::Descending)?;
         let by_score = SortSpec { keys: vec![first.clone()] }.metadata().eq([MetadataField::TextScore]);
         (by_score && Conditions::of(read.filter).text.is_some())
-            .then(|| Search::BestFirst { prefix: None, scores: Arc::new(Text) })
+            .then(|| Search::BestFirst { scores: Arc::new(Text) })
     }
 }
 
 impl ScoreBounds for Text {
     fn of_entry(&self, payload: &[u8]) -> Option<f32> {
         payload.try_into().ok().map(f32::from_le_bytes)
-    }
-
-    fn has_single_entries(&self) -> bool {
-        false
     }
 }
 
