@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
-use base::versions::Feature;
 use replica::bugs::Bug;
 use storage::memory::DiskPart;
 

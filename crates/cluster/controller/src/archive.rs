@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result, ShardId};
 use catalog::confinement::NO_ARCHIVE;
 use catalog::{CollectionRecord, CollectionState, Command, ShardPlacement};

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, Interrupt, Namespace, NodeId, Result};
 use cluster::peer::{CompactCommand, CompactRequest, PeerFailure, PeerReply, PeerRequest};
 use cluster::{Cluster, OperationContext};

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::versions::Feature;
 use base::{LogIndex, NodeId, ReplicaId};
 use bytes::Bytes;
 use cluster::peer::{CopyReply, CopyRequest, DigestReport, GroupReport, PeerReply, PeerRequest};

@@ -24,7 +24,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::histogram::DurationHistogram;
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
 use catalog::{
     Catalog, CollectionRecord, CollectionState, Command, Failure, Reshard, ReshardPhase, ReshardStep,

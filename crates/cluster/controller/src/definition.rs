@@ -13,7 +13,6 @@ mod views;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use catalog::{
     Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, IndexSpec, KeyKind, Reply,

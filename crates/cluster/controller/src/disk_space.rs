@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, NodeId, ReshardId, Result, ShardId};
 use catalog::balance::{Action, Proposal, split_batches};
 use catalog::{Catalog, Command, placement};

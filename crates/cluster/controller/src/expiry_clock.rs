@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use base::MonoTime;
-use base::versions::Feature;
 use catalog::settings::TRUSTED_DATE;
 use cluster::Cluster;
 use cluster::peer::{PeerReply, PeerRequest};

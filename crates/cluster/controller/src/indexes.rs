@@ -9,7 +9,6 @@ mod unique_ids;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Namespace, Result};
 use catalog::{
     Catalog, CollectionRecord, CollectionState, Command, IndexFailure, IndexSpec, IndexState, Reply,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{CollectionId, NodeId, ShardId};
 use bson::{Bson, Document, doc};
 use catalog::balance::{CpuReport, Disk, ShardLoad, Work};

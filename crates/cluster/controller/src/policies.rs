@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, NodeId, Result};
 use bson::{Document, doc};
 use catalog::balance::Preview;

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
 use catalog::{Catalog, Command, ReplicaPlacement, ReshardStep, ShardPlacement};
 use cluster::peer::{CopyReply, CopyRequest, GroupReport, Quorum};

@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use base::Result;
 use base::id::CATALOG_SHARD;
-use base::versions::Feature;
-use base::{Code, Error, Result};
 use catalog::placement::{voters_among, voters_max};
 use catalog::policy::Policy;
 use catalog::{Catalog, Command, ShardPlacement};

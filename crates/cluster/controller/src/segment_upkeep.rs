@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::CollectionId;
-use base::versions::Feature;
 use catalog::{Catalog, SearchIndexRecord};
 use cluster::peer::IndexOmissions;
 use cluster::search_indexes::indexed_shards;

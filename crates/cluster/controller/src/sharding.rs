@@ -9,7 +9,6 @@ mod sizes;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use base::versions::Feature;
 use base::{Code, Error, Namespace, ReshardId, Result, ShardId};
 use bson::{Bson, Document};
 use catalog::{

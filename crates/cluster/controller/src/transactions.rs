@@ -8,7 +8,6 @@ mod areas;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{CollectionId, Epoch, ReplicaId, Result, ShardId};
 use catalog::{CollectionRecord, ShardPlacement};
 use cluster::{Cluster, OperationContext, ShardHandle};

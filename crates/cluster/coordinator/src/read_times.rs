@@ -11,7 +11,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, LogIndex, Namespace, NodeId, Result, Timestamp};
 use catalog::{Catalog, CollectionRecord};
 use cluster::context::read_time::{Names, Opened, ReadTime};

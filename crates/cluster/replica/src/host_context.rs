@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use base::versions::{AtomicClusterVersion, Feature};
+use base::versions::AtomicClusterVersion;
 use base::{Code, Entropy, Error, HybridClock, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
 use storage::{DiskBudget, FaultKind, KeyspaceName, LogBatch, LogWriter, Purpose, RaftLog, Store};

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::versions::Feature;
 use catalog::{AuthorityRecord, Catalog, TrustChange};
 use parking_lot::Mutex;
 use router::{AccessBackend, Host, Router};

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use storage::{
     DataDirectory, DiskBudget, DiskStore, EngineRaftLog, GroupCommitOptions, GroupCommitWriter, LogOptions,
     Progress, Store, StoreOptions,

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
-use base::versions::{Feature, SUPPORTED, Versions};
 use catalog::locality::Domain;
 use catalog::{Protection, ProtectionSet, Protections};
 use storage::DataDirectory;

@@ -9,7 +9,6 @@
 use std::sync::Arc;
 
 use base::ShardId;
-use base::versions::Feature;
 
 use crate::policy::Policy;
 use crate::{Catalog, CollectionRecord, CollectionState, NodeRecord, ShardPlacement};

@@ -105,10 +105,9 @@ fn removal(hold: &Hold) -> SettingChange {
 
 #[cfg(test)]
 mod tests {
-    use base::versions::Feature;
 
     use super::*;
-    use crate::{ClusterRecord, Command};
+    use crate::Command;
 
     fn change(catalog: &mut Catalog, changes: Vec<SettingChange>) {
         let (batch, _) = catalog.evaluate(&Command::ChangeSettings { changes }).expect("valid changes");

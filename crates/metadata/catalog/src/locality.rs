@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use base::NodeId;
-use base::versions::Feature;
 
 use crate::{Catalog, NodeFacts};
 

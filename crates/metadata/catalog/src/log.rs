@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 
-use base::versions::{ClusterVersion, Feature};
 use base::{CollectionId, EventPosition, HistoryId, IndexId, Namespace, ShardId, Stamp, Timestamp};
 use bson::{Binary, Document, doc};
 use bytes::Bytes;

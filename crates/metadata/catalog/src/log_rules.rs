@@ -1,7 +1,6 @@
 //! Which change logs the cluster should keep, by its version, its settings and the options of collections.
 
 use base::Timestamp;
-use base::versions::Feature;
 
 use crate::settings::{CHANGE_LOG_ENABLED, HISTORY_ENABLED};
 use crate::{Catalog, CollectionRecord};

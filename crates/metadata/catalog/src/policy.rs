@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use base::versions::Feature;
 use base::{Namespace, NodeId, Result};
 use bson::{Bson, Document};
 

@@ -23,8 +23,8 @@ use crate::trust::{AUTHORITIES_KEY, Authorities, INVITATION_TAG};
 use crate::view::{VIEW_TAG, Views, is_a_view, too_deep};
 use crate::watermarks::{WATERMARK_TAG, Watermarks};
 use crate::{
-    Access, ClusterRecord, CollectionOptions, CollectionRecord, CollectionState, InvitationRecord,
-    NodeRecord, ReplicaPlacement, ResolvedView, RoleRecord, ShardPlacement, Trust, UserRecord, ViewRecord,
+    Access, ClusterRecord, CollectionRecord, CollectionState, InvitationRecord, NodeRecord, ReplicaPlacement,
+    ResolvedView, RoleRecord, ShardPlacement, Trust, UserRecord, ViewRecord,
 };
 
 const NODE_TAG: u8 = b'n';

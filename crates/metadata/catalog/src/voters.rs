@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::NodeId;
-use base::versions::Feature;
 
 use crate::locality::{Domain, Locality};
 use crate::policy::Policy;

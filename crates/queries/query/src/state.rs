@@ -8,7 +8,6 @@ mod stored;
 
 use std::sync::Arc;
 
-use base::versions::{ClusterVersion, Feature};
 use base::{CollectionId, Epoch, IndexId, ReshardId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use catalog::{CollectionOptions, CollectionRecord, IndexSpec, IndexState, LogSwitch, ShardPlacement};

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::Code;
-use base::versions::{Feature, SUPPORTED};
 use bson::Document;
 use document::path::Path;
 use document::projection::Projection;
@@ -19,7 +18,6 @@ use query::Failure;
 use query::demand::Demand;
 use query::execute::{Distinct, Progress, ShardRead, Slice};
 use query::plan::{Access, plan};
-use query::position::Position;
 use query::read::{Hint, ReadRequest, ReadSpec};
 
 use crate::generator::Generator;

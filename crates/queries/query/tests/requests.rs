@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, CollectionId, Epoch, ReshardId, SessionId, Timestamp};
 use bson::{Bson, bson, doc};
 use document::filter::Filter;

@@ -12,7 +12,6 @@ pub(crate) mod parse;
 use std::sync::Arc;
 
 use base::IndexId;
-use base::versions::{ClusterVersion, Feature};
 use bson::{Bson, Document};
 use document::Collation;
 use document::sort::SortDirection;

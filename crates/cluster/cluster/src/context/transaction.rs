@@ -23,7 +23,7 @@ use catalog::CollectionRecord;
 use document::DocBuf;
 use parking_lot::Mutex;
 use query::change_log::{PendingEvent, TransactionEvents};
-use query::encoding::{TAG_DOCUMENT, TAG_META};
+use query::encoding::TAG_META;
 use query::evaluate::{Item, PieceTarget};
 use query::layered::Changes;
 use query::staged::{Owner, Size, Staging};

@@ -9,7 +9,6 @@ use std::str::FromStr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, NodeId, Result};
 use bson::{Bson, Document, doc};
 use futures::future::{BoxFuture, join_all};

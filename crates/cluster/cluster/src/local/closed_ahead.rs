@@ -7,7 +7,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{NodeId, Timestamp};
 use tokio::sync::Notify;
 

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, HybridClock, LogIndex, NodeId, Result, ShardId, Timestamp};
 use catalog::Catalog;
 use futures::StreamExt;

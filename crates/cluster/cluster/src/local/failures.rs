@@ -7,13 +7,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Error, NodeId};
 use catalog::Failure;
 use parking_lot::Mutex;
 use replica::bugs::Bug;
 
-use super::catalog::CatalogClient;
 use super::members::Roster;
 use super::options::RouterOptions;
 use super::survey::ANSWER_TIMEOUT;

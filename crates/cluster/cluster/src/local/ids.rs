@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::versions::Feature;
 use base::{Author, BootId, Entropy, HybridClock, NodeId, RequestId, Stamp, StatementId};
 use bson::Bson;
 use bson::oid::ObjectId;

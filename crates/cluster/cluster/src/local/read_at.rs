@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::limits::READ_TIME_IDLE_MS_MAX;
-use base::versions::Feature;
 use base::{Code, Error, HybridClock, LogIndex, NodeId, Result, ShardId, Timestamp};
 use catalog::Catalog;
 use futures::FutureExt;

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{CollectionId, MemoryBudget, NodeId, Result, ShardId};
 use catalog::{Catalog, CollectionRecord, CollectionState, SearchIndexKind, SearchIndexRecord};
 use document::{DocRef, EvalContext};

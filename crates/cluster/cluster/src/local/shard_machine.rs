@@ -4,7 +4,6 @@
 //! leader keeps the evaluator, whose state includes proposed writes. Readers use the state that the replica
 //! publishes.
 
-use base::versions::Feature;
 use base::{CollectionId, Epoch, Timestamp};
 use bytes::Bytes;
 use query::encoding::{

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
-use base::{Code, Error, NodeId, Result};
+use base::NodeId;
 use bson::Document;
 use catalog::{Catalog, NodeRecord};
 

@@ -1,6 +1,5 @@
 //! What nodes ask each other about the operations of their clients (`cluster::client_operations`).
 
-use base::versions::Feature;
 use base::{NodeId, SessionId, UserId};
 use minicbor::{Decode, Encode};
 

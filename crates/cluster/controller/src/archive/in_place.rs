@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::Result;
-use base::versions::Feature;
 use catalog::{Catalog, CollectionState, ReplicaPlacement};
 use cluster::ShardHandle;
 use query::Failure;

@@ -3,8 +3,7 @@
 //! The catalog changes the options, and then each shard adopts them (`shard::definitions`). Always holds: on
 //! return, every write is subject to the new options.
 
-use base::versions::Feature;
-use base::{Code, Error, Namespace, Result};
+use base::{Code, Namespace, Result};
 use catalog::{Catalog, Command};
 use cluster::OperationContext;
 use cluster::command::OptionsChange;

@@ -3,9 +3,8 @@
 //! Always holds: when [`Definitions::fence`] returns, the change logs have every write that the collections will have until the fence ends.
 //! When [`Definitions::rearrange`] returns, no node uses a collection under the name that it has lost.
 
-use base::versions::Feature;
-use base::{Code, CollectionId, Error, Namespace, Result};
-use catalog::{Catalog, CollectionState, Command, Rearrangement};
+use base::{CollectionId, Result};
+use catalog::{Catalog, Command, Rearrangement};
 use cluster::OperationContext;
 use futures::future::try_join_all;
 

@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::id::CATALOG_SHARD;
-use base::versions::Feature;
 use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use bson::{Document, doc};
 use catalog::placement::{next_witness, unfit_voters, voters_among, voters_max};

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::NodeId;
-use base::versions::Feature;
 use cluster::peer::{PeerReply, PeerRequest, Quorum};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};

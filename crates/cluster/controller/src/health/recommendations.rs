@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use base::versions::Feature;
 use bson::{Document, doc};
 use catalog::policy::Policy;
 use catalog::settings::{HISTORY_ENABLED, HOLD_CLUSTER_VERSION};

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{IndexId, Result};
 use bytes::Bytes;
 use cluster::build_progress::ShardBuild;

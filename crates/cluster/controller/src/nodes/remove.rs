@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, NodeId, Result, ShardId};
 use catalog::policy::Policy;
 use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use base::ShardId;
-use base::versions::Feature;
 use catalog::{CollectionRecord, ReshardPlan};
 
 use super::Resharding;

@@ -1,7 +1,6 @@
 //! What this node knows of the cluster right now, as the input of routes.
 
 use base::NodeId;
-use base::versions::Feature;
 use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::ReadMode;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Result};
 use bson::{Bson, Document, doc};
 use catalog::view::is_a_view;

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::memory::FREE_BYTES;
-use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::{CollectionRecord, SearchIndexKind};

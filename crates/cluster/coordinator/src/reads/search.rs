@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use access::{ActionSet, Securable, actions};
-use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use bson::Document;
-use catalog::{Catalog, CollectionRecord, SearchIndexKind, SearchIndexRecord};
+use catalog::{CollectionRecord, SearchIndexKind, SearchIndexRecord};
 use cluster::peer::SearchQuery;
 use cluster::search_indexes::Definition;
 use document::pipeline::operator::{Apply, Tree, Values};

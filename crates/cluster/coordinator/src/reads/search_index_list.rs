@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Namespace, Result};
 use bson::{Document, doc};
 use catalog::{CollectionRecord, SearchIndexKind, SearchIndexRecord};

@@ -16,7 +16,6 @@ pub(crate) mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{NodeId, ShardId};
 use bson::{Document, doc};
 use catalog::CollectionRecord;

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Error, Result, Timestamp};
 use catalog::{CollectionRecord, ShardPlacement};
 use cluster::OperationContext;

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use base::Result;
-use base::versions::Feature;
 use catalog::CollectionRecord;
 use cluster::command::ReadSpec;
 use cluster::resolve::{ShardRef, mapped_shards, shards_matching, shards_of_plain_filter};

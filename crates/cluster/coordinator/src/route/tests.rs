@@ -7,7 +7,6 @@ use std::error::Error;
 use std::fmt::Write;
 use std::path::Path;
 
-use base::versions::{ClusterVersion, SUPPORTED};
 use base::{Code, CollectionId, Epoch, IndexId, Namespace, ReplicaId, ShardId};
 use bson::Bson;
 use catalog::{CollectionState, IndexSpec, IndexState, KeyKind, ReplicaPlacement, ShardMap, ShardPlacement};

@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use base::Result;
-use base::versions::Feature;
 use catalog::{CollectionRecord, ShardPlacement};
 use cluster::command::{FindAndModifyCommand, ReadSpec, UpdateSpec, WriteCommand, WriteStatement};
 use cluster::peer::Operation;
@@ -15,7 +14,7 @@ use cluster::resolve::{ShardRef, owner_of, shard_key, sole_shard};
 use document::Value;
 use document::update::has_equalities;
 
-use super::{Kind, Request, Topology, placement_key};
+use super::{Kind, Request, placement_key};
 
 /// A transaction with a snapshot must save this many requests to pay for that, and for its two entries in each shard.
 pub(crate) const SAVED_REQUESTS_MIN: usize = 6;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use base::versions::Feature;
 use base::{Namespace, Result};
 use bson::{DateTime, Document, doc};
 use catalog::{Catalog, CollectionRecord, IndexSpec, IndexState};

@@ -18,7 +18,6 @@ mod undone;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Timestamp, UserId};
 use bson::Document;
 use cluster::command::{CursorId, ReadPreference};

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, Namespace, Result, SessionId, ShardId};
 use bson::{Bson, doc};
 use catalog::CollectionRecord;

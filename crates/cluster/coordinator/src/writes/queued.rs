@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, Interrupt, LogIndex, Result};
 use catalog::{CollectionRecord, CollectionState};
 use cluster::OperationContext;

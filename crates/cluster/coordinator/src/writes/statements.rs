@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Result, ShardId};
 use catalog::CollectionRecord;
 use cluster::OperationContext;

@@ -9,7 +9,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use base::limits::ENTRY_BYTES_MAX;
-use base::versions::Feature;
 use base::{Code, Error, LogIndex, Timestamp};
 use storage::misses::{self, Misses};
 use storage::{KvBatch, View};

@@ -8,7 +8,6 @@
 use std::sync::atomic::Ordering;
 
 use base::id::CATALOG_SHARD;
-use base::versions::Feature;
 use base::{Code, Error, MonoTime, NodeId, Timestamp};
 
 use super::Owner;

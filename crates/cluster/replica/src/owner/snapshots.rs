@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::id::CATALOG_SHARD;
-use base::versions::Feature;
 use base::{LogIndex, ReplicaId};
 
 use super::Owner;

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use minicbor::{Decode, Decoder, Encode};
-use storage::{BlockScan, Direction, KeyRange, Scan, View};
+use storage::{BlockScan, KeyRange, View};
 
 use super::{Attempt, Check, SnapshotOffer};
 use crate::membership::MEMBERSHIP_KEY;

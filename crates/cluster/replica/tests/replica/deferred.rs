@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, NodeId};
 use storage::KvBatch;
 use tokio::task::JoinHandle;

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::NodeId;
-use base::versions::Feature;
 use bytes::Bytes;
 use futures::future::join_all;
 use replica::offline;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use base::NodeId;
-use base::versions::Feature;
 use bytes::Bytes;
 use replica::pace::Priority;
 use replica::snapshot::{Chunk, NotInstalled, SnapshotHeader, SnapshotOffer, Step, Undelivered};

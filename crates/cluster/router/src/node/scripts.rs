@@ -1,6 +1,5 @@
 //! Lets `server` provide the processes that run JavaScript. Without them, as in the simulator, scripts are refused.
 
-use base::versions::Feature;
 use document::script::ScriptHost;
 
 use super::Router;

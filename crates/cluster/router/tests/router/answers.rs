@@ -1,6 +1,5 @@
 //! Corners of groups, joins and text searches. The expected answers are those of MongoDB 8.0.
 
-use base::versions::Feature;
 use bson::doc;
 use catalog::{IndexOptions, IndexSpec, KeyKind};
 use router::DefinitionBackend;

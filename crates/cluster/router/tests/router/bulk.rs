@@ -1,6 +1,5 @@
 //! Unordered writes of many statements whose filters do not determine the shard.
 
-use base::versions::{ClusterVersion, Feature};
 use base::{Code, SessionId};
 use bson::{Document, doc};
 use futures::future::join_all;

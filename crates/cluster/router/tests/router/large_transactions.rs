@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use base::Code;
-use base::versions::Feature;
 use bson::{Document, doc};
 use router::command::{CountCommand, FindCommand, GetMoreCommand, ReadSpec, WriteCommand, WriteStatement};
 use router::{

@@ -1,7 +1,6 @@
 //! Measurements of a time series that have equal `_id`s.
 
-use base::versions::{ClusterVersion, Feature};
-use base::{Code, SessionId};
+use base::SessionId;
 use bson::{Bson, DateTime, Document, doc};
 use catalog::{CollectionOptions, TimeSeries, TimeSpacing};
 use document::{Collation, DocBuf, DocRef};

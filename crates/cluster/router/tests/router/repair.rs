@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::{Feature, SUPPORTED, Versions};
+use base::versions::{SUPPORTED, Versions};
 use base::{ReplicaId, ShardId};
 use bson::{Bson, Document, doc};
 use query::encoding::TAG_DOCUMENT;

@@ -1,12 +1,11 @@
 //! The definitions of search indexes: what is refused, and what becomes of them when their collection is renamed or replaced.
 
-use base::versions::Feature;
 use base::{Code, Namespace};
 use bson::{Document, doc};
 use catalog::SearchIndexKind::{self, Text, Vector};
-use catalog::{CollectionOptions, SettingChange, TimeSeries, TimeSpacing};
+use catalog::{CollectionOptions, TimeSeries, TimeSpacing};
 use router::command::{CreateCommand, RenameCommand, RenameTarget};
-use router::{ClusterBackend, DefinitionBackend, SearchIndexChange, SearchIndexSelector};
+use router::{DefinitionBackend, SearchIndexChange, SearchIndexSelector};
 
 use crate::support::{Node, named, things};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::versions::{ClusterVersion, SUPPORTED, Versions};
+use base::versions::SUPPORTED;
 use base::{Clock, Entropy, HybridClock, MemoryBudget, MonoTime, Namespace, NodeId};
 use bson::{Bson, Document, doc};
 use catalog::{Command, IndexSpec, NodeFacts};
@@ -131,7 +131,7 @@ impl Node {
         self.reconciling.abort();
         self.host.shutdown().await.expect("stops");
         self.disk.crash(&mut |_| 0);
-        Node::open(self.disk, self.numbers_from + (1 << 32), SUPPORTED.max).await
+        Node::open(self.disk, self.numbers_from + (1 << 32)).await
     }
 
     pub(crate) async fn insert(

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
-use base::versions::Feature;
 use futures::FutureExt;
 use futures::future::join_all;
 use tokio::task::JoinHandle;

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, LogIndex, MonoTime, NodeId, Result, ShardId};
 use catalog::{Catalog, ShardPlacement};
 use cluster::catalog::unanswered;

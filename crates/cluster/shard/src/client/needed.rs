@@ -7,9 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use base::versions::Feature;
 use bytes::Bytes;
-use cluster::catalog::CatalogClient;
 use cluster::command::{ReadSpec, WriteStatement};
 use cluster::context::transaction::{Needed, WriteBuffer, Written};
 use cluster::peer::Operation;

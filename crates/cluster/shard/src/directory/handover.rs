@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{CollectionId, ReshardId, Result};
 use cluster::peer::{DirectoryCommand, Location, Predecessor, TablePage, TableRequest};
 use cluster::resolve::ShardRef;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Error, IndexId, RequestId, Result};
 use catalog::CollectionRecord;
 use cluster::OperationContext;

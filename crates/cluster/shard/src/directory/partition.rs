@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Epoch, Error, IndexId, Result, ShardId, Term};
 use cluster::ShardHandle;
 use cluster::peer::{Attempt, Layout, Location, Predecessor};

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use base::SessionId;
-use base::versions::Feature;
 use bytes::Bytes;
 use cluster::OperationContext;
 use cluster::peer::{DirectoryCommand, DirectoryReply};

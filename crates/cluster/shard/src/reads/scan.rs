@@ -14,7 +14,7 @@ use cluster::command::{CursorId, ReadSpec, ScanCommand, ScanReply, ScanSize, arr
 use cluster::cursor::OpenCursor;
 use cluster::resolve::ShardRef;
 use document::DocBuf;
-use document::pipeline::{Pipeline, Stage};
+use document::pipeline::Stage;
 use document::projection::Projection;
 use futures::FutureExt;
 use query::execute::{Output, Progress, Quota, ShardRead, Shown, Slice, point_key, point_read};

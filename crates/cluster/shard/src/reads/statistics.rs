@@ -1,6 +1,5 @@
 //! One shard's part of `collStats` and `validate`.
 
-use base::versions::Feature;
 use base::{Code, Error, IndexId, Namespace, Result, StepCounter};
 use bson::{Document, doc};
 use catalog::{CollectionRecord, CompressorName};

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Error, Interrupt, Result, ShardId};
 use bytes::Bytes;
 use cluster::OperationContext;

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, Result};
 use bytes::Bytes;
 use cluster::context::read_time::ReadAt;

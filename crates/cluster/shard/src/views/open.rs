@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Error, LogIndex, Result};
 use catalog::ShardPlacement;
 use cluster::command::ReadSource;

@@ -9,7 +9,6 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use base::versions::ClusterVersion;
 use base::{Error, Namespace, Result, SessionId, Timestamp, UserId};
 use bson::{Bson, Document};
 use catalog::{

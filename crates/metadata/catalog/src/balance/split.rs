@@ -7,8 +7,6 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use base::versions::Feature;
-
 use super::{Action, Model, Observed, Proposal};
 use crate::BalancerSettings;
 

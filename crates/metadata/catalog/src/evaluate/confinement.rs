@@ -3,7 +3,6 @@
 //! Always holds: an archive lists a database before it gets one of its events, and is outdated by the same entry that gives one of its
 //! events another policy. The catalog's log then names it for no further shard.
 
-use base::versions::Feature;
 use base::{CollectionId, Namespace, Result, Timestamp};
 use storage::KvBatch;
 

@@ -3,7 +3,6 @@
 //! Always holds: a delayed duplicate does not create a dropped collection again.
 
 use base::namespace::RESTORE_PREFIX;
-use base::versions::Feature;
 use base::{Code, Error, IndexId, Namespace, Result, Timestamp};
 use document::HashRange;
 use storage::KvBatch;

@@ -3,9 +3,7 @@
 //!
 //! Always holds: only `explain` shows them to clients. They conflict with no index of a client, and count towards no limit.
 
-use base::versions::Feature;
-
-use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyKind};
+use crate::{CollectionRecord, IndexSpec, IndexState, KeyKind};
 
 type Key = Vec<(String, KeyKind)>;
 

@@ -4,7 +4,6 @@
 //! ([`IndexSpec::has_same_signature`]). A repeated command has no effect.
 
 use base::limits::INDEXES_MAX;
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Result, ShardId};
 use document::display::show_document;
 use document::{Collation, DocRef};

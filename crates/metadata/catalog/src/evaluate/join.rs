@@ -2,7 +2,6 @@
 //!
 //! Always holds: a repeated command adds no second node.
 
-use base::versions::Feature;
 use base::{Code, Error, NodeId, Result};
 use storage::KvBatch;
 

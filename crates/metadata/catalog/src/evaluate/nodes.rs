@@ -4,7 +4,6 @@
 //! listed as leaving until its group's leader reports that it has left. A shard never loses its last replica.
 
 use base::id::CATALOG_SHARD;
-use base::versions::Feature;
 use base::{Code, Error, NodeId, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 

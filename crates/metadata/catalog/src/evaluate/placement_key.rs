@@ -3,7 +3,6 @@
 //! Always holds: a collection has the index that keeps `_id` unique while it has a placement key. The targets of the first reshard to
 //! such a key derive that index.
 
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
 use document::ShardKey;
 use storage::KvBatch;

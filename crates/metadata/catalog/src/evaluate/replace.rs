@@ -4,7 +4,6 @@
 //! Its group's leader adds the new replica as a learner, and swaps the two when the learner has caught up. Invariants:
 //! a repeated command has no effect, and a shard's only replica is never replaced.
 
-use base::versions::Feature;
 use base::{Code, Error, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 

@@ -17,7 +17,6 @@
 //! Invariants: exactly one shard of the shard map owns each hash. A collection has one reshard at a time. The hash
 //! range of a shard never changes.
 
-use base::versions::Feature;
 use base::{
     Code, CollectionId, Epoch, Error, IndexId, NodeId, ReplicaId, ReshardId, Result, ShardId, Timestamp,
 };
@@ -27,7 +26,7 @@ use storage::KvBatch;
 use super::drops::{Circumstance, Occasion};
 use super::nodes::{forget_retired, new_replica};
 use super::preconditions::active_collection;
-use super::{drops, implicit, indexes, nodes, placement_key, unborn};
+use super::{drops, implicit, nodes, placement_key, unborn};
 use crate::policy::{Policy, voters_among};
 use crate::record::first_epoch;
 use crate::state::{Counters, put_collection, put_counters};

@@ -1,16 +1,13 @@
 //! The rules for the search indexes of a collection, and the command that replaces them.
 
 use base::limits::{INDEXES_MAX, NESTING_MAX};
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
 use document::validate::validate_nested;
 use storage::KvBatch;
 
-use super::implicit;
 use super::preconditions::{active_collection, moved_on};
-use crate::search_index::APPROXIMATE;
 use crate::state::put_collection;
-use crate::{Catalog, CollectionRecord, IndexState, Reply, SearchIndexRecord};
+use crate::{Catalog, CollectionRecord, Reply, SearchIndexRecord};
 
 /// The most bytes of the search indexes of a collection. Each change of the collection's record replicates them.
 const DEFINITIONS_BYTES_MAX: usize = 512 * 1024;
@@ -78,13 +75,14 @@ fn is_storable(index: &SearchIndexRecord) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use base::NodeId;
+
     use base::versions::{SUPPORTED, Versions};
     use bson::{Document, doc};
 
-    use super::super::tests::{create, facts, founded_by, run};
+    use super::super::tests::{create, founded_by, run};
     use super::*;
     use crate::SearchIndexKind::{self, Text, Vector};
+    use crate::search_index::APPROXIMATE;
     use crate::settings::APPROXIMATE_VECTOR_SEARCH;
     use crate::{Command, IndexSpec, IndexState, KeyKind, SettingChange};
 

@@ -1,12 +1,11 @@
 //! Evaluates the command that changes settings, and limits their number and their size.
 
-use base::versions::Feature;
-use base::{Code, Error, Result};
+use base::{Error, Result};
 use storage::KvBatch;
 
 use super::confinement;
 use crate::record::encode;
-use crate::settings::{BACKGROUND_MIB_PER_SECOND, BACKGROUND_SHARE_PERCENT, SETTING_TAG, SettingRecord};
+use crate::settings::{SETTING_TAG, SettingRecord};
 use crate::{Catalog, Reply, SettingChange};
 
 /// Most settings that differ from their defaults.

@@ -1,6 +1,5 @@
 //! Evaluates the commands that change whom a cluster trusts: users, roles, authorities and invited nodes.
 
-use base::versions::Feature;
 use base::{Code, Error, Result};
 use storage::KvBatch;
 

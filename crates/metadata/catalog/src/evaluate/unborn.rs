@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use base::versions::Feature;
 use base::{NodeId, ShardId};
 use storage::KvBatch;
 
@@ -102,7 +101,7 @@ fn set_builder(target: &mut ShardPlacement, node: Option<NodeId>) {
 
 #[cfg(test)]
 mod tests {
-    use base::versions::{ClusterVersion, SUPPORTED, Versions};
+    use base::versions::{SUPPORTED, Versions};
     use base::{Epoch, ReshardId};
     use document::HashRange;
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use base::limits::VIEW_DEPTH_MAX;
-use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use storage::KvBatch;
 

@@ -3,7 +3,6 @@
 //! Invariants: an entry that changes the copies of a shard also puts its witness right. A witness that loses its placement is listed as
 //! leaving until its group's leader reports that it has left. A node has at most one witness of a shard.
 
-use base::versions::Feature;
 use base::{Code, Error, NodeId, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 

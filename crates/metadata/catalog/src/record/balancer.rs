@@ -3,7 +3,6 @@
 //! They are stored in the cluster's record, and commands of the catalog change them. Invariant: stored settings have
 //! passed `check`.
 
-use base::versions::{ClusterVersion, Feature};
 use base::{Error, Result};
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::pair_sort::{PairSort, SortOptions, file_in_memory};
-use base::versions::{ClusterVersion, Feature};
 use base::{Code, Error, Result, SpillArea};
 use bytes::Bytes;
 use document::{HashRange, RawDoc, ShardKey};

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Error, IndexId, Namespace, ReshardId, Timestamp};
 use bytes::Bytes;
 use catalog::IndexState;
@@ -15,7 +14,7 @@ use storage::{Direction, Fault, KeyRange, KvBatch};
 use super::locks::busy;
 use super::maintain::Maintainer;
 use super::scratch::Scratch;
-use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, WriteContext, split};
+use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, split};
 use crate::encoding::{self, Count};
 use crate::index::Checkpoint;
 use crate::series::source_index;

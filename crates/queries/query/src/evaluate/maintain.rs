@@ -7,7 +7,6 @@
 use std::sync::LazyLock;
 
 use base::limits::KEY_BYTES_MAX;
-use base::versions::{ClusterVersion, Feature};
 use base::{Code, Error, Namespace, Timestamp};
 use bson::{Bson, Document};
 use catalog::{IndexSpec, IndexState, KeyKind};

@@ -6,7 +6,6 @@
 use std::cell::Cell;
 
 use base::Timestamp;
-use base::versions::{ClusterVersion, Feature};
 use bytes::Bytes;
 use catalog::TimeSeries;
 use document::{DocBuf, Value, key};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use storage::{Fault, KvBatch};
 
 use super::configure::delete_range;
-use super::{Evaluation, Reader, ShardReply, WriteContext};
+use super::{Evaluation, Reader, ShardReply};
 use crate::encoding;
 use crate::series::place;
 use crate::state::ShardState;

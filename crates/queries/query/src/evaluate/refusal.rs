@@ -3,7 +3,6 @@
 //! A statement for one document that fails, matches nothing or changes nothing is in the retry record like one that has written.
 //! Otherwise an abandoned attempt could take effect after its client was told the opposite. Of an error, only the code is recorded.
 
-use base::versions::Feature;
 use base::{Code, Error};
 
 use super::{EvaluationBug, Outcome, Tentative, WriteContext, WriteOp, WriteRequest};

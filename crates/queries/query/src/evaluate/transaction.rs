@@ -10,7 +10,6 @@
 
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Epoch, Error, Namespace, Result as Checked, SessionId, Timestamp};
 use bytes::Bytes;
 use catalog::CollectionOptions;

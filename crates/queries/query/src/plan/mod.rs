@@ -30,7 +30,6 @@ mod widening;
 
 use std::sync::{Arc, LazyLock};
 
-use base::versions::{ClusterVersion, Feature};
 use base::{Code, Error, IndexId};
 use bson::Bson;
 use bytes::Bytes;

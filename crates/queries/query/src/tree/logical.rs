@@ -3,7 +3,6 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use base::versions::{ClusterVersion, Feature};
 use bson::Bson;
 use document::DocRef;
 use document::display::show_document;

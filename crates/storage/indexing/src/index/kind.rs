@@ -14,7 +14,6 @@ pub(super) mod text;
 mod vector;
 pub(crate) mod wildcard;
 
-use base::versions::ClusterVersion;
 use base::{Code, Error, Result};
 use bson::Document;
 use document::filter::Filter;

@@ -8,13 +8,12 @@ mod by_keys;
 
 use std::collections::BTreeMap;
 
-use base::versions::Feature;
 use base::{Code, Error, Result, ShardId};
 use bson::Bson;
 use bytes::Bytes;
 use cluster::OperationContext;
 use cluster::command::{
-    Found, JointCommand, JointOutcome, JointWork, UpdateSpec, WriteCommand, WriteReply, WriteStatement,
+    Found, JointCommand, JointOutcome, JointWork, WriteCommand, WriteReply, WriteStatement,
 };
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of};

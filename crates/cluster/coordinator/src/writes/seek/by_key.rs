@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{Code, Result};
 use cluster::OperationContext;
 use cluster::command::Found;

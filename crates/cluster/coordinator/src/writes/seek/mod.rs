@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::versions::Feature;
 use base::{Code, Error, Result, ShardId, Timestamp};
 use bson::Bson;
 use catalog::CollectionRecord;

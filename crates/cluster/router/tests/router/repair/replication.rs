@@ -1,6 +1,5 @@
 //! Changes of the replication factor while a client writes.
 
-use base::versions::Feature;
 use base::{Code, NodeId};
 use router::ClusterBackend;
 

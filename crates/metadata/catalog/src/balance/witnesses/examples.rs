@@ -1,6 +1,5 @@
 //! Where witnesses go in the usual layouts, and what each command does to them.
 
-use base::versions::{Feature, SUPPORTED, Versions};
 use base::{Code, Namespace, NodeId, ReshardId};
 use bson::doc;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use base::Code;
 use base::versions::SUPPORTED;
-use base::{Code, NodeId};
 use storage::KeyRange;
 
 use super::*;

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::versions::{ClusterVersion, Feature};
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 use document::filter::{Node, Predicate, no_text_index};
