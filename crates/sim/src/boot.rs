@@ -165,6 +165,8 @@ pub(crate) fn older_versions(world: &World) -> Option<Versions> {
     let seed = world.options.seed;
     let is_older = match world.options.kind() {
         Kind::Month => seed % 5 == 4,
+        // These scenarios check protections that the last release lacks.
+        Kind::Scenario if world.options.has_witnesses() => false,
         Kind::Keys | Kind::Search => seed % 7 == 6,
         _ => (seed / 20).is_multiple_of(4),
     };

@@ -12,16 +12,15 @@ use std::time::Duration;
 
 use catalog::Catalog;
 use catalog::settings::{TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS};
-use cluster::resolve::{ShardRef, live_indexes, mapped_shards};
-use cluster::{Cluster, OperationContext};
+use cluster::resolve::{ShardRef, mapped_shards};
+use cluster::Cluster;
 use query::series::Span;
 use replica::pace::Kind;
 use shard::ShardService;
-use shard::writes::expire::{ExpiryRule, index_by_time, is_by_time};
+use shard::writes::expire::ExpiryRule;
 
 use crate::definition::Definitions;
 use crate::expiry_failures::ExpiryFailures;
-use crate::indexes::Indexes;
 
 /// How often the settings are read, and whether a round is due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +53,7 @@ pub struct Expiry {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
     definitions: Arc<Definitions>,
-    indexes: Arc<Indexes>,
+
     failures: Arc<ExpiryFailures>,
     /// What the rounds have done since the process started.
     deleted: AtomicU64,
@@ -66,14 +65,13 @@ impl Expiry {
         cluster: &Arc<Cluster>,
         shards: &Arc<ShardService>,
         definitions: &Arc<Definitions>,
-        indexes: &Arc<Indexes>,
         failures: &Arc<ExpiryFailures>,
     ) -> Expiry {
         Expiry {
             cluster: Arc::clone(cluster),
             shards: Arc::clone(shards),
             definitions: Arc::clone(definitions),
-            indexes: Arc::clone(indexes),
+
             failures: Arc::clone(failures),
             deleted: AtomicU64::new(0),
             passes: AtomicU64::new(0),
@@ -112,7 +110,7 @@ impl Expiry {
     /// One round.
     async fn expire_once(&self, catalog: &Catalog) {
         let begun = self.cluster.clock.monotonic();
-        self.add_missing_indexes(catalog).await;
+
         let mut targets = self.targets(catalog);
         self.failures.retain(&targets.iter().map(|target| (target.shard_ref.shard, target.rule)).collect());
         let task = self.cluster.host.scheduler().begin(Kind::Expiry, None);
@@ -157,23 +155,5 @@ impl Expiry {
             }
         }
         targets
-    }
-
-    /// In a cluster without buckets, adds an index by time to each time series that has expiring documents and no such index. The
-    /// nodes build it in the background, and a later round uses it.
-    async fn add_missing_indexes(&self, catalog: &Catalog) {
-        let cx = OperationContext::default();
-        let expiring = catalog.active().filter(|record| record.options.expire_after_s.is_some());
-        for record in expiring.filter(|record| record.options.time_series.is_none()) {
-            let Some(series) = &record.options.time_series else { continue };
-            let is_led = mapped_shards(record).iter().any(|shard_ref| self.cluster.replicas.leads(shard_ref));
-            let is_indexed = live_indexes(record).any(|spec| is_by_time(spec, series));
-            if is_led && !is_indexed && record.reshard.is_none() {
-                let index = index_by_time(series);
-                if let Err(error) = self.indexes.add_indexes(&cx, record.id, &[index]).await {
-                    tracing::warn!(namespace = %record.namespace, %error, "no index can be added for expireAfterSeconds");
-                }
-            }
-        }
     }
 }

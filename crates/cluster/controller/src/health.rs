@@ -271,8 +271,8 @@ impl HealthMonitor {
                 let outage = self.cluster.peers.outage(record.id).map(|outage| outage.duration);
                 picture.add(record, reply, outage, sightings);
             }
-            picture.confirm(held.as_ref());
-            picture.groups = availability::groups(&picture, held.as_ref());
+            picture.confirm(Some(&held));
+            picture.groups = availability::groups(&picture, Some(&held));
             let backups = BackupStatus::all(&catalog, &self.cluster.clock);
             let incomplete = IncompleteIndexes::of(&picture, cx);
             let others = [
@@ -316,8 +316,8 @@ impl HealthMonitor {
         Ok(reply)
     }
 
-    /// The last entry of each running replica of these nodes. `None` if the cluster's version is too old to ask.
-    async fn ask_held(&self, nodes: Vec<NodeId>) -> Option<BTreeMap<ReplicaId, LogIndex>> {
+    /// The last entry of each running replica of these nodes.
+    async fn ask_held(&self, nodes: Vec<NodeId>) -> BTreeMap<ReplicaId, LogIndex> {
         let asked = nodes.into_iter().map(|node| self.copies.ask(node, CopyRequest::Held, ANSWER_TIMEOUT));
         let mut all = BTreeMap::new();
         for reply in join_all(asked).await {
@@ -325,7 +325,7 @@ impl HealthMonitor {
                 all.extend(held);
             }
         }
-        Some(all)
+        all
     }
 
     /// Whether this node is no member any more, by its copy of the catalog or by the word of another node.

@@ -206,7 +206,7 @@ impl Controller {
             moves: ShardMoves::new(cluster, &primaries),
             nodes: Nodes::new(cluster, &primaries, &status),
             compactor: Compactor::new(cluster),
-            expiry: Expiry::new(cluster, shards, &definitions, &indexes, &expiry_failures),
+            expiry: Expiry::new(cluster, shards, &definitions, &expiry_failures),
             reconciler,
             primaries,
             reshard_copies,

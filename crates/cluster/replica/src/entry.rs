@@ -41,7 +41,7 @@ const CHECKSUM_END: usize = 1 + 4;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const PUT_WITH_QUOTES: u8 = 3;
-///  An empty end stands for none.
+/// An empty end stands for none.
 const DELETE_RANGE: u8 = 4;
 const PUT_DELTA: u8 = 5;
 /// So many bytes that are rebuilt in memory count as one that is read from the Raft log.

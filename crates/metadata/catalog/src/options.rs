@@ -255,7 +255,7 @@ impl CollectionOptions {
         shown
     }
 
-    /// Whether one of them is about the change log, which older releases would ignore.
+    /// Whether one of them is about the change log.
     pub fn concern_change_log(&self) -> bool {
         self.keeps_images || self.skips_change_log
     }

@@ -411,7 +411,7 @@ mod tests {
             placed: &placed,
             witness: None,
             unfit: &unfit,
-            voters_max: voters_max(&Catalog::default(), shard),
+            voters_max: if shard == CATALOG_SHARD { 3 } else { usize::MAX },
             quorum: &QuorumFloor::default(),
         };
         let leader = voters[0];

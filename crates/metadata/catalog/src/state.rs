@@ -168,7 +168,7 @@ impl Catalog {
         name.unwrap_or_default().compressor()
     }
 
-    /// The state of its change log. `None` until all nodes support one.
+    /// The state of its change log.  `None` until its first entry.
     pub fn log_head(&self) -> Option<LogHead> {
         self.log_head
     }

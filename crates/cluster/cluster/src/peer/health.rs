@@ -21,7 +21,7 @@ pub struct NodeReport {
     /// For how many seconds its disk has been too full for writes.
     #[n(3)]
     pub disk_full_s: Option<u64>,
-    /// Those in the shards that it leads, if there are any .
+    /// Those in the shards that it leads, if there are any.
     #[n(5)]
     pub omissions: Option<Vec<IndexOmissions>>,
     /// The nodes that it reaches only through another one, each with that relay.

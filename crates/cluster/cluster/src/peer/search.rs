@@ -111,10 +111,10 @@ pub struct BuildProgress {
     /// Why its background work fails.
     #[n(4)]
     pub failure: Option<String>,
-    /// The documents that it has only in part, if there are any .
+    /// The documents that it has only in part, if there are any.
     #[n(5)]
     pub omissions: Option<Omissions>,
-    /// How many of its segments are still to be revised, if any are .
+    /// How many of its segments are still to be revised, if any are.
     #[n(6)]
     pub outdated_segments: Option<u64>,
 }

@@ -71,12 +71,12 @@ impl ExpiryRule {
 }
 
 /// The index with all measurements in the order of their times.
-pub fn index_by_time(series: &TimeSeries) -> IndexSpec<()> {
+fn index_by_time(series: &TimeSeries) -> IndexSpec<()> {
     IndexSpec::new([(series.time_field.clone(), KeyKind::Ascending)], false)
 }
 
 /// Whether an index serves as well as [`index_by_time`].
-pub fn is_by_time(spec: &IndexSpec, series: &TimeSeries) -> bool {
+fn is_by_time(spec: &IndexSpec, series: &TimeSeries) -> bool {
     let is_first =
         spec.key.first().is_some_and(|(path, kind)| *path == series.time_field && kind.is_by_value());
     is_first && spec.options.partial_filter.is_none()

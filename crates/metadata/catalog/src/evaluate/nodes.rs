@@ -520,8 +520,12 @@ fn set_replication_factor(
         let message = "the replication factor was changed since the proposer read the catalog";
         return Err(Error::new(Code::WRITE_CONFLICT, message));
     }
-    let cluster =
-        ClusterRecord { replication_factor: factor, has_witnesses: true, ..catalog.cluster.as_ref().clone() };
+    let cluster = ClusterRecord {
+        replication_factor: factor,
+        factor_changes: changes_seen + 1,
+        has_witnesses: true,
+        ..catalog.cluster.as_ref().clone()
+    };
     batch.put(CLUSTER_KEY, encode(&cluster));
     let after = catalog.after(batch)?;
     let lacks_vote =

@@ -225,7 +225,8 @@ impl Evaluator {
                     ShardCommand::Configure(ConfigChange::AddIndex(_) | ConfigChange::BeginIndex(_))
                 )
         };
-        if !self.state.has_rich_entries && has_indexes() {
+        // Only the owner loop changes the state.
+        if cx.apart_on.is_none() && !self.state.has_rich_entries && has_indexes() {
             (self.state.has_rich_entries, self.state_changed) = (true, true);
         }
         let new_keys = NewKeys::new(reserved);

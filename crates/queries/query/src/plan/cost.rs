@@ -42,7 +42,7 @@ pub(super) struct Goal<'a> {
     pub(super) request: &'a ReadRequest,
     pub(super) sort: Option<&'a SortSpec>,
     pub(super) limit: Option<u64>,
-    /// The normal form of the filter, if the planner may choose the conditions of a scan .
+    /// The normal form of the filter, if the planner may choose the conditions of a scan.
     pub(super) normalized: Option<&'a Node>,
 }
 

@@ -75,7 +75,7 @@ async fn three_nodes_become_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_factors_delayed_duplicates_and_old_clusters_are_refused() {
+async fn wrong_factors_and_delayed_duplicates_are_refused() {
     let first = Cluster::start(1, SUPPORTED).await.node(1);
     for (factor, outcome) in [(0, Err(Code::BAD_VALUE)), (8, Err(Code::BAD_VALUE)), (1, Ok(())), (3, Ok(()))]
     {

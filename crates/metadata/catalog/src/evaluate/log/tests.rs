@@ -106,7 +106,8 @@ fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived
     logged.create("shop", "b");
     logged.create("other", "a");
     let shard = logged.first().shard_map.shards[0].shard;
-    let archived = Command::LogArchived { shard, newest: None, area: None };
+    let archived =
+        Command::LogArchived { shard, newest: None, area: Some(crate::confinement::NO_ARCHIVE.to_owned()) };
     assert!(logged.run(archived.clone()).is_empty(), "it is in use");
 
     let drop = Command::DropDatabase { database: "shop".into(), drops_seen: 0 };
