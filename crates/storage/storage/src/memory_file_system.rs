@@ -80,11 +80,13 @@ struct MemoryFile {
 }
 
 impl MemoryFileSystem {
-    /// Plans an accident after so many more calls.
+    /// Plans an accident after so many more calls. A crash that is planned for that call stays: other threads may have made calls since.
     pub fn plan(&self, calls: u64, accident: Accident) {
         let mut state = self.0.lock();
         let call = state.calls + calls;
-        state.accidents.insert(call, accident);
+        if !matches!(state.accidents.get(&call), Some(Accident::Crash)) {
+            state.accidents.insert(call, accident);
+        }
     }
 
     /// Whether the process has crashed. Nothing that it does afterwards counts.
