@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from unittest import mock
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "faults"))
@@ -35,7 +36,7 @@ FIRST_PORT = 27801
 STREAMS_S = 4
 
 
-def upgrade(cluster, new, client, hold=False):
+def upgrade(cluster, new, client):
     """Upgrades node by node as described in docs/operate/UPGRADING.md: each one must be complete before the next one is stopped."""
     cluster.program = new
     for number in cluster.numbers():
@@ -45,8 +46,6 @@ def upgrade(cluster, new, client, hold=False):
         cluster.start(number)
         await_up(client, number)
         await_complete(client, cluster.replicas_wanted())
-        if hold and number == cluster.numbers()[0]:
-            set_hold(cluster, True)
         print(f"n{number} was upgraded in {time.monotonic() - began:.1f} s", flush=True)
         for router in cluster.numbers():
             with connect(cluster.uri([router])) as through_one:
@@ -54,15 +53,11 @@ def upgrade(cluster, new, client, hold=False):
     time.sleep(PAUSE_S)
 
 
-def set_hold(cluster, is_held):
-    with connect(cluster.uri(cluster.numbers()[:1])) as first:
-        first.admin.command("setParameter", holdClusterVersion=is_held)
-
-
 def try_and_return(cluster, new, client):
     """Upgrades all nodes at a held version, and takes them back to the old program."""
     old, version = cluster.program, status(client)["version"]
-    upgrade(cluster, new, client, hold=True)
+    with mock.patch.dict(os.environ, PSDB_HOLD_CLUSTER_VERSION=str(version)):
+        upgrade(cluster, new, client)
     assert status(client)["version"] == version, "the version has risen in spite of the hold"
     upgrade(cluster, old, client)
 
@@ -148,8 +143,6 @@ def run(cluster, options, directory):
     if options.returns:
         try_and_return(cluster, os.path.abspath(options.new), client)
     upgrade(cluster, os.path.abspath(options.new), client)
-    if options.returns:
-        set_hold(cluster, False)
     is_covered = all(process.poll() is None for process, _ in clients)
     collect(clients, result)
     await_complete(client, cluster.replicas_wanted())

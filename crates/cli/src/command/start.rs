@@ -170,9 +170,12 @@ pub(super) struct Arguments {
     #[arg(long, env = "PSDB_DISK_RESERVE_BYTES", value_name = "SIZE", value_parser = crate::size::bytes)]
     disk_reserve_bytes: Option<u64>,
     /// Turn the change log off for the whole cluster, and with it change streams, backups and the history. This sets the server parameter
-    /// changeLogEnabled to false. In an upgrade, that happens before the log begins.
+    /// changeLogEnabled to false.
     #[arg(long, env = "PSDB_NO_CHANGE_LOG")]
     no_change_log: bool,
+    /// Keep the cluster from rising above this cluster version, so that its nodes can return to their former release after an upgrade.
+    #[arg(long, env = "PSDB_HOLD_CLUSTER_VERSION", value_name = "VERSION", conflicts_with = "read_only")]
+    hold_cluster_version: Option<u32>,
     /// Write the port to this file once the node accepts connections.
     #[arg(long, env = "PSDB_PORT_FILE", value_name = "FILE")]
     port_file: Option<PathBuf>,
@@ -323,6 +326,7 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         fsync_delay_us: arguments.fsync_delay_us,
         disk_reserve_bytes: arguments.disk_reserve_bytes,
         no_change_log: arguments.no_change_log,
+hold_cluster_version: arguments.hold_cluster_version,
         port_file: arguments.port_file,
         log_format: arguments.log_format.map(|format| match format {
             LogFormat::Text => server::LogFormat::Text,

@@ -443,7 +443,7 @@ fn upgrade(cluster: &Document) -> Option<String> {
     let version = execute::number(cluster, "version");
     (!older.is_empty()).then(|| {
         format!(
-            "The cluster goes from version {version} to {newest} once these nodes are upgraded: {}",
+            "The cluster goes from version {version} to {newest} once these nodes are upgraded, and do not hold the version: {}",
             older.join(", ")
         )
     })

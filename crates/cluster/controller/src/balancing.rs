@@ -587,8 +587,7 @@ impl Balancer {
 
     /// Raises the cluster's version once all nodes support a newer one.
     async fn raise_version(&self, catalog: &Catalog) -> Result<()> {
-        let to = catalog.cluster().version.raised_to(catalog.supported_version());
-        let Some(to) = to.filter(|_| !catalog.is_version_held()) else {
+        let Some(to) = catalog.cluster().version.raised_to(catalog.supported_version()) else {
             return Ok(());
         };
         tracing::info!(version = %to, "all nodes support a newer version of the cluster");

@@ -55,7 +55,7 @@ pub(crate) fn read(
 }
 
 /// Fails with the damage.
-fn whole(replayed: &Replayed) -> Result<CatalogCopy, String> {
+pub(crate) fn whole(replayed: &Replayed) -> Result<CatalogCopy, String> {
     if let Some(lost) = LogRecord::other_ranges().iter().find_map(|range| replayed.lost_in(range)) {
         return Err(lost.cause.clone());
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
 use base::{LogIndex, NodeId, ReplicaId};
+use catalog::Catalog;
 use query::layered::EmptyView;
 use replica::damage::replicas_set_aside;
 use replica::offline;
@@ -93,6 +94,12 @@ impl Survivor {
         let (cluster_id, node, nonce) = (self.cluster_id.clone(), self.node, nonce.cast_signed());
         let clock = witnesses.iter().map(|log| log.time).fold(clock, Ord::max);
         Ok(Report { cluster_id, node, nonce, clock, catalog, shards, notes, witnesses })
+    }
+
+    /// The node's copy of the catalog, if that is whole. It reads no shard.
+    pub fn catalog(&self) -> Option<Catalog> {
+        let keyspace = self.keyspaces().ok()?.into_values().find(|keyspace| keyspace.name.shard == CATALOG_SHARD)?;
+        catalog_copy::whole(&self.replay(&keyspace, offline::END).ok()?).ok()?.load().ok()
     }
 
     pub(crate) fn keyspaces(&self) -> storage::Result<BTreeMap<ReplicaId, Keyspace>> {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
+use base::versions::{ClusterVersion, SUPPORTED, Versions};
 use catalog::locality::Domain;
 use catalog::{Protection, ProtectionSet, Protections};
 use storage::DataDirectory;
@@ -102,6 +103,8 @@ pub struct Options {
     pub fsync_delay_us: Option<u64>,
     /// Free disk space below which the node transfers its leadership and refuses writes.
     pub disk_reserve_bytes: Option<u64>,
+    /// The cluster version above which this node does not let its cluster rise. Default: the newest one of the program.
+    pub hold_cluster_version: Option<u32>,
     /// Turns the change log off for the whole cluster.
     pub no_change_log: bool,
     /// The file to which the port is written when the node accepts connections.
@@ -192,6 +195,8 @@ pub struct Settings {
     pub fsync_delay_us: u64,
     /// Free disk space below which the node transfers its leadership and refuses writes.
     pub disk_reserve_bytes: u64,
+    /// The cluster versions that the node announces to the catalog. They end before those of the program if the node holds the version.
+    pub versions: Versions,
     /// Whether the node turns the cluster's change log off when it starts.
     pub no_change_log: bool,
     /// The file to which the port is written when the node accepts connections.
@@ -317,7 +322,8 @@ impl Options {
                 .disk_reserve_bytes
                 .or(file.disk_reserve_bytes.map(|size| size.0))
                 .unwrap_or(DISK_RESERVE_BYTES_DEFAULT),
-            no_change_log: self.no_change_log || file.no_change_log.unwrap_or(false),
+            versions: self.versions()?,
+no_change_log: self.no_change_log || file.no_change_log.unwrap_or(false),
             port_file: self.port_file.clone(),
             log_format: self.log_format.or(file.log_format),
         };
@@ -329,6 +335,13 @@ impl Options {
         own_address(&self.join).or_else(|failure| match failure {
             Failure::Name(_) if DataDirectory::has_identity(data) => only_address().ok_or(failure),
             failure => Err(failure),
+        })
+    }
+
+    fn versions(&self) -> Result<Versions, Failure> {
+        let held = self.hold_cluster_version.map_or(SUPPORTED.max, ClusterVersion::new);
+        SUPPORTED.contain(held).then_some(Versions::up_to(held)).ok_or_else(|| {
+            Failure::Options(format!("--hold-cluster-version {held}: this program supports {SUPPORTED}"))
         })
     }
 
@@ -362,6 +375,11 @@ impl Settings {
             Protection::AuditFilter => !self.access.audit_filter.is_empty(),
         };
         Protections { used: Protection::ALL.into_iter().filter(is_used).collect(), waived: self.waived }
+    }
+
+    /// The cluster version that the node holds, unless that is the newest one.
+    pub(crate) fn held_version(&self) -> Option<ClusterVersion> {
+        (self.versions != SUPPORTED).then_some(self.versions.max)
     }
 
     /// A waiver that stays beside its option would let the option be lost unnoticed.

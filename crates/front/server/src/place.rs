@@ -223,7 +223,7 @@ impl JoiningNode<'_> {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_name: self.settings.cluster_name.clone(),
             token: token.to_owned(),
-            versions: base::versions::SUPPORTED,
+            versions: self.settings.versions,
             public_key: Some(public_key.to_vec().into()),
             secret: invitation.map(|invitation| InvitationSecret(invitation.secret.to_vec().into())),
             protections: Some(self.settings.protections()),

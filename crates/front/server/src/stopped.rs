@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use catalog::Catalog;
 use conversion::FjallStore;
 use recovery::{Findings, SpareCatalog, Survivor};
 use storage::{
@@ -66,6 +67,14 @@ impl StoppedNode {
         }
         Ok(StoppedNode { survivor: Survivor { cluster_id, node, store, log, findings }, directory })
     }
+}
+
+/// The catalog in a store of format 1, if the directory has such a store and it can be read.
+pub(crate) fn first_format_catalog(directory: &DataDirectory) -> Option<Catalog> {
+    let Identity { cluster_id, node_id: node } = directory.identity()?.clone();
+    let store = Arc::new(FjallStore::open(&directory.store_path(), &store_options(directory, None).ok()?).ok()??);
+    let log = Arc::new(SalvagedLog::open(&directory.raft_path(), &log_options(directory)).ok()?);
+    Survivor { cluster_id, node, store, log, findings: Findings::default() }.catalog()
 }
 
 fn spare_catalog(directory: &DataDirectory) -> Option<SpareCatalog> {

@@ -89,8 +89,7 @@ pub const HISTORY_ENABLED: Flag = Flag { name: "historyEnabled", default: false 
 pub const HISTORY_DROP_MIN_SECONDS: Number =
     Number { name: "historyDropMinAgeSeconds", default: 60 * 60, min: 0, max: i32::MAX };
 
-/// Whether the cluster keeps its version although all nodes support a newer one, so that they can return to their former release.
-pub const HOLD_CLUSTER_VERSION: Flag = Flag { name: "holdClusterVersion", default: false };
+
 /// Whether vector indexes without the option `approximate` give approximate results.
 pub const APPROXIMATE_VECTOR_SEARCH: Flag = Flag { name: "approximateVectorSearch", default: false };
 
@@ -125,7 +124,7 @@ pub const PARAMETERS: &[Parameter] = &[
     Parameter::Number(COLUMNS_UNUSED_SECONDS),
     Parameter::Number(HISTORY_DROP_MIN_SECONDS),
     Parameter::Flag(HISTORY_ENABLED),
-    Parameter::Flag(HOLD_CLUSTER_VERSION),
+    
     Parameter::Number(LOG_LEVEL),
     Parameter::Flag(QUIET),
     Parameter::Number(TRUSTED_DATE),

@@ -369,10 +369,6 @@ impl Catalog {
         Versions::newest_common(self.deciding_versions().map(|facts| facts.versions))
     }
 
-    /// Whether an operator keeps the version from rising. An outdated cluster has no way back that this could preserve.
-    pub fn is_version_held(&self) -> bool {
-        self.settings.flag(crate::settings::HOLD_CLUSTER_VERSION) && !self.cluster.version.is_outdated()
-    }
 
     /// The members whose programs the version must wait for. In an outdated cluster, those with an old program cannot return without an upgrade.
     pub(crate) fn deciding_versions(&self) -> impl Iterator<Item = &crate::NodeFacts> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bson::{Document, doc};
 use catalog::policy::Policy;
-use catalog::settings::{HISTORY_ENABLED, HOLD_CLUSTER_VERSION};
+use catalog::settings::HISTORY_ENABLED;
 use catalog::{Catalog, CollectionRecord, SearchIndexRecord};
 
 use super::Picture;
@@ -25,21 +25,10 @@ pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
         .chain(automatic_keys(picture.catalog))
         .chain(history(picture.catalog))
         .chain(witnesses(picture.catalog))
-        .chain(held_version(picture.catalog))
+        
         .collect()
 }
 
-/// Reminds the operator of a hold, once only that keeps the version down.
-fn held_version(catalog: &Catalog) -> Option<Document> {
-    let version = catalog.cluster().version;
-    let next = version.raised_to(catalog.supported_version()).filter(|_| catalog.is_version_held())?;
-    Some(doc! {
-    "setting": HOLD_CLUSTER_VERSION.name,
-    "what": format!("All nodes support cluster version {next}, but the cluster is held at version {version} and lacks the newer features and protections."),
-    "advice": "Each node can still return to its former release. To finish the upgrade, which ends that:",
-    "command": "psdb shell --eval 'db.adminCommand({setParameter: 1, holdClusterVersion: false})'",
-    })
-}
 
 /// Offers failover to a cluster with two copies and no witnesses.
 fn witnesses(catalog: &Catalog) -> Option<Document> {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use base::versions::SUPPORTED;
+use base::versions::Versions;
 use base::{NodeId, Result};
 use catalog::{Catalog, Command, NodeFacts};
 use futures::future::BoxFuture;
@@ -56,9 +56,9 @@ impl Router {
         self.cluster.roster.check_cluster_name(wanted)
     }
 
-    /// Fails with `InvalidOptions` if this program does not support the cluster's version.
-    pub fn check_version(&self) -> Result<()> {
-        self.cluster.catalog.copy().gate().check_supports(SUPPORTED)
+    /// Fails with `InvalidOptions` if a node with these versions cannot take part in the cluster.
+    pub fn check_version(&self, versions: Versions) -> Result<()> {
+        self.cluster.catalog.copy().gate().check_supports(versions)
     }
 
     /// Fails with the reason if this node reaches nothing that it could serve to clients.

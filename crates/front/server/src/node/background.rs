@@ -57,10 +57,7 @@ pub(super) fn start(
         spawn(watch_peers(host.clone(), network.clone())),
         spawn(super::rebuild::dismiss_given_up(host.clone(), network.clone())),
         spawn(super::rebuild::report_lost_writes(ground.directory.clone(), router.clone(), host.clone())),
-        match ground.settings.no_change_log {
-            true => spawn(update_facts_without_log(router.clone(), ground.facts())),
-            false => spawn(update_facts(router.clone(), ground.facts())),
-        },
+        spawn(update_facts(router.clone(), ground.facts())),
         spawn(super::protection::report(router.clone(), host.clone(), ground.facts())),
         spawn(certificates.keep(router.clone(), host.clone())),
     ];
@@ -70,7 +67,8 @@ pub(super) fn start(
     tasks.extend(ground.client_tls.clone().map(|tls| spawn(certificates::follow_files(tls))));
     tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::reopen_on_signals(log))));
     tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::watch(log, ground.warnings.clone()))));
-    if !ground.settings.auth && !ground.settings.is_initialising {
+    tasks.extend(ground.settings.no_change_log.then(|| spawn(turn_change_log_off(router.clone()))));
+ if !ground.settings.auth && !ground.settings.is_initialising {
         tasks.push(spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
     }
     tasks
@@ -177,13 +175,12 @@ async fn update_facts(router: Arc<Router>, facts: NodeFacts) {
     }
 }
 
-/// Turns the cluster's change log off, and then updates the facts.
-async fn update_facts_without_log(router: Arc<Router>, facts: NodeFacts) {
+async fn turn_change_log_off(router: Arc<Router>) {
     let off = SettingChange::set(CHANGE_LOG_ENABLED.name, false).expect("a flag can be encoded");
     while let Err(error) = router.change_settings(vec![off.clone()]).await {
         tracing::debug!(%error, "cannot turn the change log off yet");
         tokio::time::sleep(UPDATE_FACTS_RETRY_DELAY).await;
     }
     info!("the change log of the cluster is off, because of --no-change-log");
-    update_facts(router, facts).await;
+    
 }

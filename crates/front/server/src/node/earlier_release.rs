@@ -1,44 +1,61 @@
-//! Keeps a node from converting its data directory while other nodes of its cluster run an earlier release.
+//! Keeps a node from converting its data directory while other nodes of its cluster run an earlier release, or if its operator expects
+//! a way back.
 //!
-//! They could not work together, and the node could not return to its release afterwards. A node that does not answer is no obstacle:
-//! if it starts later, the others refuse it (`rpc::Fence`).
+//! The releases could not work together, and the node could not return to its release afterwards. A node that does not answer is no
+//! obstacle: if it starts later, the others refuse it (`rpc::Fence`).
 //!
 //! Invariant: it changes nothing.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use base::versions::ClusterVersion;
 use futures::future::join_all;
-use rpc::Security;
-use storage::{DataDirectory, Identity};
+use storage::Identity;
 
-use crate::{Failure, address_book};
+use super::foundation::Foundation;
+use crate::{Failure, address_book, stopped};
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fails if the directory needs a conversion, and a member answers with an earlier release.
-pub(crate) async fn check_none_runs(
-    directory: &DataDirectory,
-    own: &Identity,
-    security: &Arc<Security>,
-) -> Result<(), Failure> {
-    if !conversion::is_needed(directory.path())? {
-        return Ok(());
+impl Foundation {
+    /// Fails if the directory needs a conversion that must not begin.
+    pub(super) async fn check_conversion(&self, own: &Identity) -> Result<(), Failure> {
+        if !conversion::is_needed(self.directory.path())? {
+            return Ok(());
+        }
+        // The releases with a store of format 1 have no address book, and the last release may not have converted that store yet.
+        let catalog = storage::blocking(|| stopped::first_format_catalog(&self.directory));
+        if catalog.as_ref().is_some_and(|catalog| !catalog.cluster().version.is_outdated()) {
+            return Ok(());
+        }
+        if let Some(held) = self.settings.held_version() {
+            return Err(no_way_back(held));
+        }
+        let members = catalog.iter().flat_map(|catalog| catalog.nodes()).map(|node| (node.id, node.facts.peer.clone()));
+        let known = address_book::load(&self.directory).unwrap_or_default().into_iter().chain(members);
+        let addresses = BTreeSet::from_iter(known.filter(|(node, _)| *node != own.node_id).map(|(_, address)| address));
+        let earlier = |address: String| async move {
+            let greeting = rpc::greet(&address, &self.security, GREETING_TIMEOUT).await.ok()?;
+            (greeting.cluster_id.as_ref() == Some(&own.cluster_id) && greeting.versions.is_none())
+                .then_some(address)
+        };
+        let running = Vec::from_iter(join_all(addresses.into_iter().map(earlier)).await.into_iter().flatten());
+        if running.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Start(format!(
+            "This cluster is too old for an upgrade node by node, and an earlier release still runs at {}. Nothing was changed. Stop all \
+             nodes, and then start all with this program. Or start this node with its former program again",
+            running.join(" and ")
+        )))
     }
-    let mut members = address_book::load(directory).unwrap_or_default();
-    members.remove(&own.node_id);
-    let earlier = |address: String| async move {
-        let greeting = rpc::greet(&address, security, GREETING_TIMEOUT).await.ok()?;
-        (greeting.cluster_id.as_ref() == Some(&own.cluster_id) && greeting.versions.is_none())
-            .then_some(address)
-    };
-    let running = Vec::from_iter(join_all(members.into_values().map(earlier)).await.into_iter().flatten());
-    if running.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::Start(format!(
-        "This cluster is too old for an upgrade node by node, and an earlier release still runs at {}. Nothing was changed. Stop all \
-         nodes, and then start all with this program. Or start this node with its former program again",
-        running.join(" and ")
-    )))
+}
+
+/// Refuses a hold that could not keep what it promises.
+pub(super) fn no_way_back(held: ClusterVersion) -> Failure {
+    Failure::Options(format!(
+        "--hold-cluster-version {held} cannot keep a way back, because the cluster is already beyond that version, or is older than the last \
+         release. Start the node without the option"
+    ))
 }

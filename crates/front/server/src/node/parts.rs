@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
+use base::versions::SUPPORTED;
 use catalog::{Command, NodeFacts};
 use replica::history::HistoryKeeper;
 use replica::pace::Compactions;
@@ -17,6 +18,7 @@ use rpc::{Introducer, Network, NetworkOptions};
 use storage::Identity;
 use tracing::info;
 
+use super::earlier_release::no_way_back;
 use super::foundation::Foundation;
 use super::rebuild::LocalNode;
 use crate::certificates::Certificates;
@@ -193,7 +195,15 @@ impl Foundation {
                 .check_cluster_name(wanted)
                 .map_err(|error| wrong(format!("cannot be used: {}", error.message)))?;
         }
-        router.check_version().map_err(start_failure)?;
+        router.check_version(SUPPORTED).map_err(start_failure)?;
+        if let Some(held) = self.settings.held_version() {
+            router.check_version(self.settings.versions).map_err(|_| no_way_back(held))?;
+            self.warnings.set("held version", format!(
+                "it holds the cluster at version {held}, without the features and protections of version {}. To finish the upgrade, which \
+                 ends the way back, restart it without --hold-cluster-version",
+                SUPPORTED.max
+            ));
+        }
         let known = router.node_name(place.identity.node_id).filter(|_| self.settings.is_named);
         match known.filter(|known| *known != self.settings.name) {
             Some(other) => Err(wrong(format!("belongs to node {other}, not to {}", self.settings.name))),
@@ -255,7 +265,7 @@ impl Foundation {
             storage: self.settings.storage,
             witness: self.settings.witness,
             labels: self.settings.labels.clone(),
-            versions: base::versions::SUPPORTED,
+            versions: self.settings.versions,
             protections: self.settings.protections(),
         }
     }

@@ -661,18 +661,6 @@ fn members_that_are_down_keep_no_outdated_cluster_at_its_version() {
     assert_eq!(upgraded_from(LAST_RELEASE).supported_version(), LAST_RELEASE);
 }
 
-#[test]
-fn a_held_version_rises_only_when_the_hold_ends() {
-    let mut catalog = three_nodes();
-    Arc::make_mut(&mut catalog.cluster).version = LAST_RELEASE;
-    for (is_held, version) in [(true, LAST_RELEASE), (false, SUPPORTED.max)] {
-        let hold =
-            crate::SettingChange::set(crate::settings::HOLD_CLUSTER_VERSION.name, is_held).expect("a flag");
-        run(&mut catalog, &Command::ChangeSettings { changes: vec![hold] }).expect("set");
-        run(&mut catalog, &Command::RaiseVersion { to: SUPPORTED.max }).expect("accepted");
-        assert_eq!(catalog.cluster().version, version);
-    }
-}
 
 fn binary(bytes: &[u8]) -> bson::Binary {
     bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: bytes.to_vec() }

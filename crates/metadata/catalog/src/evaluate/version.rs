@@ -1,7 +1,6 @@
 //! The cluster's version, see `base::versions`.
 //!
-//! Always holds: every node of the cluster supports it, unless one was replaced by an older program; such a node
-//! refuses to start.
+//! Always holds: every node that takes part in the cluster supports it. Any other node refuses to start, or is refused.
 
 use base::versions::ClusterVersion;
 use base::{Code, Error, Result};
@@ -18,7 +17,7 @@ pub(super) fn raise_version(catalog: &Catalog, batch: &mut KvBatch, to: ClusterV
         let message = format!("{name} supports {versions} and not {to}");
         return Err(Error::new(Code::ILLEGAL_OPERATION, message));
     }
-    if let Some(version) = catalog.cluster.version.raised_to(to).filter(|_| !catalog.is_version_held()) {
+    if let Some(version) = catalog.cluster.version.raised_to(to) {
         batch.put(CLUSTER_KEY, encode(&ClusterRecord { version, ..catalog.cluster.as_ref().clone() }));
         drop_vector_indexes(catalog, batch);
     }
