@@ -177,7 +177,7 @@ fn the_coordinator_reaches_shards_only_through_its_dispatcher() {
     let rules: [(&str, &[&str]); 2] = [
         ("ShardClient", &["dispatch", "coordinator.rs"]),
         // These address nodes, not shards.
-        ("PeerRequest", &["read_times.rs", "changes", "statistics/indexes.rs", "history/forget.rs"]),
+        ("PeerRequest", &["read_times.rs", "changes", "statistics/indexes.rs"]),
     ];
     for path in source_files(&folder) {
         let text = std::fs::read_to_string(&path).expect("a readable source file");

@@ -1,4 +1,4 @@
-//! `psdb doctor` on real nodes. The tests of `wire::doctor` have the limits of each check.
+//! `psdb doctor` on real nodes. The tests of `advice::doctor` have the limits of each check.
 
 use crate::process::{NodeProcess, reserved_address};
 

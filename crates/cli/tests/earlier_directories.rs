@@ -10,7 +10,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base::versions::{ClusterVersion, SUPPORTED, Versions};
+use base::versions::{ClusterVersion, LAST_RELEASE, SUPPORTED, Versions};
 use bson::{Bson, Document, doc};
 use client::{Client, ConnectionString};
 use flate2::read::GzDecoder;
@@ -118,4 +118,31 @@ async fn an_earlier_directory_is_read_and_recovered_without_a_conversion() {
         assert_eq!(done.code, 0, "{name}: {}", done.stderr);
         check_reads(&NodeProcess::start_in(&files, &[]), &recorded, name).await;
     }
+}
+
+#[tokio::test]
+async fn a_held_version_rises_only_without_the_option_and_cannot_be_held_afterwards() {
+    let held = LAST_RELEASE.to_string();
+    let holding = |files: &NodeFiles| files.with_variables(&[("PSDB_HOLD_CLUSTER_VERSION", &held)]);
+    let files = unpack(&recording(&format!("v{held}")));
+    let node = NodeProcess::start_in(&holding(&files), &[]);
+    node.ok(&["insert", "shop.held", "{}"]);
+    let status = node.run(&["status"], "").stdout;
+    assert!(
+        status.contains(&format!("at version {held}\n")) && status.contains("--hold-cluster-version"),
+        "{status}"
+    );
+    node.stop();
+    let node = NodeProcess::start_in(&files, &[]);
+    while !node.run(&["status"], "").stdout.contains(&format!("at version {}\n", SUPPORTED.max)) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    node.stop();
+    let outdated = unpack(&recording("v10"));
+    let before = contents(outdated.data().join("identity.json"));
+    for files in [&files, &outdated] {
+        let refused = holding(files).refuse();
+        assert!(refused.stderr.contains("cannot keep a way back"), "{}", refused.stderr);
+    }
+    assert!(contents(outdated.data().join("identity.json")) == before, "the directory was converted");
 }

@@ -17,7 +17,7 @@ const UNAVAILABLE: &str = "unavailable";
 /// The replies to `psdbStatus` and `psdbHealth`. The status gets the health's list of unavailable shards.
 pub(super) async fn read(client: &Client) -> Result<(Document, Document), Failure> {
     let mut cluster = client.run_command("admin", doc! { "psdbStatus": 1 }).await?;
-    // A cluster that is being upgraded may not have the command yet.
+
     let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
     cluster.extend(health.get(UNAVAILABLE).map(|shards| (UNAVAILABLE.to_owned(), shards.clone())));
     Ok((cluster, health))
@@ -63,7 +63,7 @@ impl<'d> Copies<'d> {
                 }
             }
         }
-        // An older server has no such list.
+        // The user may not be allowed to read the health.
         if !cluster.contains_key(UNAVAILABLE) {
             let shards = documents(cluster, "shards").map(|shard| number(shard, "shard"));
             let unclaimed = shards.filter(|shard| !copies.claims.contains_key(shard));
@@ -94,7 +94,6 @@ impl<'d> Copies<'d> {
     pub(super) fn lag(&self, member: &Document, committed: i64) -> String {
         let matched = number(member, "matched");
         match self.running.get(&number(member, "replica")) {
-            // Older programs do not report their last entry.
             Some(own) => {
                 (committed - own.get_i64("lastIndex").unwrap_or(matched).min(matched)).max(0).to_string()
             }

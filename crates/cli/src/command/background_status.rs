@@ -24,7 +24,7 @@ pub(super) fn table(cluster: &Document) -> Option<String> {
     (!rows.is_empty()).then(|| table::fitted_rows(&header, &rows, &["priority"], output::table_width()))
 }
 
-/// How many of a snapshot's stored bytes were sent to a node, and their total. Older releases do not tell them.
+/// How many of a snapshot's stored bytes were sent to a node, and their total.
 pub(super) fn snapshot_progress(cluster: &Document, shard: i64, to: &str) -> Option<(i64, i64)> {
     documents(cluster, "nodes")
         .filter_map(|node| node.get_document("background").ok())
@@ -74,6 +74,6 @@ mod tests {
         assert_eq!(row("n1", &expiry), ["n1", "expiry", "", "routine", "", "", ""]);
         let busy = doc! { "name": "n1", "background": { "taskCount": 50_i64, "tasks": vec![copy; 32] } };
         assert!(table(&doc! { "nodes": [busy] }).is_some_and(|table| table.contains("and 42 more")));
-        assert_eq!(table(&doc! { "nodes": [{ "name": "of an older release" }] }), None);
+        assert_eq!(table(&doc! { "nodes": [{ "name": "idle" }] }), None);
     }
 }

@@ -30,17 +30,10 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    // Older releases refuse the field.
-    let command = if arguments.strict {
-        doc! { "psdbDoctor": 1, "strict": true }
-    } else {
-        doc! { "psdbDoctor": 1 }
-    };
+    let command = doc! { "psdbDoctor": 1, "strict": arguments.strict };
     let reply = match arguments.target.connect()?.run_command("admin", command).await {
         Err(ClientError::Refused(refusal)) if refusal.message.starts_with("no such command") => {
-            return Err(Failure::refused(
-                "nothing was checked: this server is not PSDB, or needs an upgrade",
-            ));
+            return Err(Failure::refused("nothing was checked: this server is not PSDB"));
         }
         reply => reply?,
     };

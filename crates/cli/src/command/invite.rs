@@ -153,15 +153,7 @@ fn answering_node(status: &Document) -> Option<&Document> {
 
 /// The address for other nodes of the node that has answered.
 fn answering_peer(status: &Document) -> String {
-    answering_node(status).map_or_else(|| "HOST:PORT".to_owned(), |node| reachable(text(node, "peer")))
-}
-
-/// The address, with a placeholder for `0.0.0.0`, which programs of cluster version 3 publish.
-fn reachable(peer: String) -> String {
-    match peer.parse::<SocketAddr>() {
-        Ok(address) if address.ip().is_unspecified() => format!("HOST:{}", address.port()),
-        _ => peer,
-    }
+    answering_node(status).map_or_else(|| "HOST:PORT".to_owned(), |node| text(node, "peer"))
 }
 
 fn has_authentication(options: &Document) -> bool {
@@ -196,12 +188,5 @@ mod tests {
         );
         assert!(command("10.0.0.1:27117", false).ends_with("--token T --insecure"));
         assert!(command("127.0.0.1:27117", false).ends_with("--token T"));
-    }
-
-    #[test]
-    fn an_address_that_names_no_machine_is_not_printed() {
-        for (peer, printed) in [("0.0.0.0:27117", "HOST:27117"), ("[::]:1", "HOST:1"), ("db1:1", "db1:1")] {
-            assert_eq!(reachable(peer.to_owned()), printed);
-        }
     }
 }

@@ -119,12 +119,7 @@ async fn reshard(client: &Client, arguments: &Arguments) -> Result<(), Failure> 
         Some(shards) => doc! { "psdbReshard": namespace, "shards": i64::from(shards) },
         None => command("reshardCollection"),
     };
-    let mut outcome = reshard_progress::run(client, namespace, first).await;
-    // An older release can only set a key together with the number.
-    if outcome.as_ref().is_err_and(|error| error.code() == Some(base::Code::UNKNOWN_FIELD)) {
-        outcome = reshard_progress::run(client, namespace, command("reshardCollection")).await;
-    }
-    match outcome {
+    match reshard_progress::run(client, namespace, first).await {
         Err(error) if error.code() == Some(base::Code::NAMESPACE_NOT_SHARDED) => {
             reshard_progress::run(client, namespace, command("shardCollection")).await
         }

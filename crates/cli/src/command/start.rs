@@ -326,7 +326,7 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         fsync_delay_us: arguments.fsync_delay_us,
         disk_reserve_bytes: arguments.disk_reserve_bytes,
         no_change_log: arguments.no_change_log,
-hold_cluster_version: arguments.hold_cluster_version,
+        hold_cluster_version: arguments.hold_cluster_version,
         port_file: arguments.port_file,
         log_format: arguments.log_format.map(|format| match format {
             LogFormat::Text => server::LogFormat::Text,

@@ -182,7 +182,7 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     with_shards(format!("{led} of {} shards have a primary; 'psdb status' lists them", shards().count()))
 }
 
-/// A line for each backup. `None` for a release without backups.
+/// A line for each backup. `None` if there is none.
 fn backups(health: &Document) -> Option<String> {
     let line = |backup: &Document| {
         let newest = match backup.get_i64("ageSeconds") {

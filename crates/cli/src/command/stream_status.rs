@@ -11,7 +11,7 @@ use crate::{output, table};
 /// Most streams that are listed.
 const STREAM_LINES_MAX: usize = 10;
 
-/// The tables for a reply to `psdbStatus`. Nodes that are down or run an older release are left out.
+/// The tables for a reply to `psdbStatus`. Nodes that are down are left out.
 pub(super) fn tables(cluster: &Document) -> Vec<String> {
     let nodes: Vec<(String, &Document)> = documents(cluster, "nodes")
         .filter_map(|node| Some((text(node, "name"), node.get_document("changeStreams").ok()?)))

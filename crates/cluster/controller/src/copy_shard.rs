@@ -67,8 +67,6 @@ const CONVERSION_WAIT: Duration = Duration::from_millis(500);
 /// How long a source waits for the second copies of paired targets before it sends more changes, and how long once it is sealed.
 const SECOND_COPY_LOOK: Duration = Duration::from_secs(2);
 const SECOND_COPY_WAIT: Duration = Duration::from_secs(10);
-/// Number of notes that one entry removes after a reshard was aborted.
-const PURGE_NOTES: usize = 2_000;
 
 /// What this node has copied for reshards since it started, for the metrics page.
 #[derive(Debug, Default)]
@@ -181,9 +179,7 @@ impl ReshardCopies {
         let is_under_way = record.reshard.as_ref().is_some_and(|reshard| reshard.id == noting);
         if is_mapped && !is_under_way && noting.get() <= record.reshards {
             replica.write(ShardCommand::Configure(ConfigChange::Reopen(noting))).await?;
-            while let ShardReply::NotesPurged { done: false } =
-                replica.write(ShardCommand::PurgeNotes { limit: PURGE_NOTES }).await?
-            {}
+            replica.write(ShardCommand::PurgeNotes).await?;
         }
         Ok(())
     }

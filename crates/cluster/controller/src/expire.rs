@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use catalog::Catalog;
 use catalog::settings::{TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS};
-use cluster::resolve::{ShardRef, mapped_shards};
 use cluster::Cluster;
+use cluster::resolve::{ShardRef, mapped_shards};
 use query::series::Span;
 use replica::pace::Kind;
 use shard::ShardService;

@@ -38,8 +38,6 @@ use crate::loads::replica_size;
 const RUNS_MAX: usize = 2;
 /// Shards of up to this size have a limit of their own. Under a slow pace, the run of a large shard takes minutes.
 const SMALL_SHARD_BYTES_MAX: u64 = 2 << 20;
-/// Number of index entries that one purge entry removes.
-const PURGE_BATCH: usize = 2_000;
 
 /// The pause before the next attempt if a transaction keeps a shard from indexing a document.
 const LOCKED_PAUSE: Duration = Duration::from_millis(5);
@@ -123,7 +121,7 @@ impl IndexBuilds {
             let purge = async {
                 builds.shards.definitions.stop_using_dropped_indexes(&record, &shard).await?;
                 for &index in &indexes {
-                    purge_index(&shard, index).await?;
+                    shard.write(ShardCommand::PurgeIndex(index)).await?;
                 }
                 builds
                     .cluster
@@ -238,7 +236,7 @@ impl Builder {
 
     async fn begin(&self, member: &Member) -> Result<()> {
         if member.is_rebuilt {
-            match purge_index(&self.shard, member.spec.id).await {
+            match self.shard.write(ShardCommand::PurgeIndex(member.spec.id)).await {
                 // An earlier attempt has removed the old entries, and begun the new ones.
                 Err(error) if error.code == Code::ILLEGAL_OPERATION => {}
                 purged => purged?,
@@ -338,16 +336,6 @@ impl Builder {
                 Err(error) if error.code == Code::LOCK_BUSY => tokio::time::sleep(LOCKED_PAUSE).await,
                 done => return done,
             }
-        }
-    }
-}
-
-async fn purge_index(shard: &ShardHandle, index: IndexId) -> Result<()> {
-    loop {
-        match shard.write(ShardCommand::PurgeIndex { index, limit: PURGE_BATCH }).await? {
-            ShardReply::Purged { done: true, .. } => return Ok(()),
-            ShardReply::Purged { .. } => {}
-            other => unreachable!("a shard replied to a purge with {other:?}"),
         }
     }
 }

@@ -15,7 +15,7 @@ const PAUSE_MS_MAX: u64 = 8;
 const LONG_PAUSE_MS_MAX: u64 = 2_000;
 
 /// The attempts at one piece of work. It begins as one of the constants.
-pub(crate) struct ConflictRetries {
+pub struct ConflictRetries {
     begun: u32,
     /// `None` if only the deadline ends them.
     attempts_max: Option<u32>,
@@ -37,9 +37,9 @@ impl ConflictRetries {
     /// An upsert for many documents. Its next attempt finds the document that another client has inserted.
     pub(crate) const UPSERT: Self = Self { pauses_max: 0, ..Self::up_to(Some(UPSERT_ATTEMPTS_MAX)) };
     /// The transaction of an undo with a single batch.
-    pub(crate) const SMALL_UNDO: Self = Self::up_to(Some(30));
+    pub const SMALL_UNDO: Self = Self::up_to(Some(30));
     /// The transaction of an undo with several batches.
-    pub(crate) const LARGE_UNDO: Self = Self::up_to(Some(2));
+    pub const LARGE_UNDO: Self = Self::up_to(Some(2));
 
     const fn up_to(attempts_max: Option<u32>) -> Self {
         Self {
@@ -52,12 +52,12 @@ impl ConflictRetries {
         }
     }
 
-    pub(crate) fn has_attempts_left(&self) -> bool {
+    pub fn has_attempts_left(&self) -> bool {
         self.attempts_max.is_none_or(|max| self.begun < max)
     }
 
     /// Counts an attempt, and waits until it may begin. The first one never waits.
-    pub(crate) async fn begin_attempt(&mut self, cluster: &Cluster) {
+    pub async fn begin_attempt(&mut self, cluster: &Cluster) {
         self.begun = self.begun.saturating_add(1);
         let took = self.latest_began.map(|began| cluster.clock.monotonic().since(began)).unwrap_or_default();
         let longest_ms =

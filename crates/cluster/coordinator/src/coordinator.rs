@@ -16,7 +16,7 @@ use crate::backup::Backups;
 use crate::catalog_views::CatalogViews;
 use crate::changes::{ChangeStreams, is_change_stream};
 use crate::dispatch::Dispatcher;
-use crate::history::History;
+
 use crate::read_times::ReadTimes;
 use crate::reads::Reads;
 use crate::reads::cursors::Cursors;
@@ -28,7 +28,8 @@ use crate::writes::Writes;
 /// The coordinator role of one node's router.
 pub struct Coordinator {
     pub(crate) cluster: Arc<Cluster>,
-    dispatcher: Arc<Dispatcher>,
+    /// The way to the shards.
+    pub dispatcher: Arc<Dispatcher>,
     pub(crate) definitions: Arc<Definitions>,
     /// Snapshots, open transactions, and their commits.
     pub transactions: Arc<Transactions>,
@@ -48,8 +49,6 @@ pub struct Coordinator {
     pub reads: Arc<Reads>,
     /// What a backup reads.
     pub backups: Backups,
-    /// Lists statements, and takes them back.
-    pub history: History,
 }
 
 impl Coordinator {
@@ -91,15 +90,7 @@ impl Coordinator {
         });
         let second_disk = SecondDisk { dispatcher: dispatcher.clone() };
         let backups = Backups::new(&cluster, &transactions, &reads);
-        let history = History {
-            cluster: cluster.clone(),
-            dispatcher: dispatcher.clone(),
-            definitions: definitions.clone(),
-            transactions: transactions.clone(),
-            writes: writes.clone(),
-            changes: changes.clone(),
-            reads: reads.clone(),
-        };
+
         Coordinator {
             cluster,
             dispatcher,
@@ -113,7 +104,6 @@ impl Coordinator {
             second_disk,
             reads,
             backups,
-            history,
         }
     }
 

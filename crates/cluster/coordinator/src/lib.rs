@@ -40,9 +40,13 @@ mod catalog_views;
 mod reads;
 
 mod backup;
-mod history;
+
 mod coordinator;
 mod get_more;
 mod at_time;
 
+pub use conflicts::ConflictRetries;
 pub use coordinator::Coordinator;
+pub use dispatch::Dispatcher;
+pub use reads::Reads;
+pub use writes::Writes;

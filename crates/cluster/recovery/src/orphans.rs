@@ -88,18 +88,7 @@ pub(crate) fn adopt(
         let same_key = shards.iter().filter(|(_, state)| state.shard_key == newest.shard_key);
         let owners =
             cover(same_key.map(|(copy, state)| (state.hash_range, copy.shard)), || damaged.take_shard_id());
-        let place = |(hashes, shard)| ShardPlacement {
-            shard,
-            hashes,
-            replicas: Vec::new(),
-            leaving: Vec::new(),
-            witness: None,
-            leaving_witnesses: Vec::new(),
-            cancels: 0,
-            builder: None,
-            is_paired: false,
-            since: epoch,
-        };
+        let place = |(hashes, shard)| ShardPlacement::new(shard, hashes, Vec::new(), epoch);
         record.shard_map = ShardMap { epoch, shards: owners.into_iter().map(place).collect() };
         (record.reshard, record.births, record.retired) = Default::default();
         losses.push(Loss::Adopted(record.namespace.clone(), documents));
@@ -144,36 +133,14 @@ fn new_record(catalog: &Catalog, state: &ShardState, definition: Option<&Definit
     let mut id_index = IndexSpec::id_index();
     id_index.options.collation =
         specs().find(IndexSpec::is_collated_id_index).and_then(|spec| spec.options.collation);
+    let namespace = names.find(is_free).expect("the names do not end");
     CollectionRecord {
-        id,
         uuid: definition.map_or(u128::from(id.get()).to_be_bytes(), |definition| definition.uuid),
-        namespace: names.find(is_free).expect("the names do not end"),
-        revision: Default::default(),
         options: state.options.clone(),
-        state: CollectionState::Active,
         indexes: [id_index].into_iter().chain(specs()).map(|spec| (spec, IndexState::Ready)).collect(),
         next_index: state.indexes.last().map_or(IndexId(0), |index| index.spec.id).next(),
-        index_drops: 0,
-        failures: Vec::new(),
-        shard_key: vec!["_id".to_owned()],
-        shards_min: 1,
+
         key_pattern: definition.map(|definition| definition.key_pattern.clone()).unwrap_or_default(),
-        shard_map: ShardMap { epoch: state.epoch, shards: Vec::new() },
-        built: Vec::new(),
-        births: Vec::new(),
-        reshard: None,
-        reshards: 0,
-        last_reshard: None,
-        load_split: None,
-        retired: Vec::new(),
-        closed: Vec::new(),
-        search_indexes: Vec::new(),
-        search_index_changes: 0,
-        created: None,
-        kept_drop: None,
-        is_restored: false,
-        is_fenced: false,
-        key_choice: None,
-        log: Default::default(),
+        ..CollectionRecord::new(id, namespace, ShardMap { epoch: state.epoch, shards: Vec::new() })
     }
 }

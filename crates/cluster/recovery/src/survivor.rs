@@ -98,7 +98,8 @@ impl Survivor {
 
     /// The node's copy of the catalog, if that is whole. It reads no shard.
     pub fn catalog(&self) -> Option<Catalog> {
-        let keyspace = self.keyspaces().ok()?.into_values().find(|keyspace| keyspace.name.shard == CATALOG_SHARD)?;
+        let keyspace =
+            self.keyspaces().ok()?.into_values().find(|keyspace| keyspace.name.shard == CATALOG_SHARD)?;
         catalog_copy::whole(&self.replay(&keyspace, offline::END).ok()?).ok()?.load().ok()
     }
 

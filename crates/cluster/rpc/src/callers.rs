@@ -25,7 +25,7 @@ pub struct Call {
     pub expected: NodeId,
     /// The machine of the first of them.
     pub machine: IpAddr,
-    /// Where they are reached, each with the machine that said so. Programs of cluster version 3 do not say it.
+    /// Where they are reached, each with the machine that said so.
     pub addresses: BTreeMap<String, IpAddr>,
     /// When the last one called.
     pub last: Instant,

@@ -180,7 +180,7 @@ impl Fence {
             let message = format!("{name} was removed from the cluster: a new node has replaced it");
             return Err(refusal(Code::PermissionDenied, message, &Refusal::ReplacedBy(successor)));
         }
-        // Programs of version 3 have no history.
+
         let Some(history) = hello.history.as_ref().filter(|_| is_authenticated) else {
             return Ok(Admitted::default());
         };

@@ -86,11 +86,7 @@ impl Introducer {
         let (cluster_id, from) = (self.identity.cluster_id.clone(), self.identity.node);
         let introduction = Introduction { cluster_id, from, to, address: self.address.clone() };
         let answered = call(address, &self.security, expected, self.timeout, async |mut client| {
-            match client.introduce(introduction).await {
-                // A program of cluster version 3, whose certificate was checked all the same.
-                Err(status) if status.code() == tonic::Code::Unimplemented => Ok(KnownAddresses::default()),
-                answer => answer,
-            }
+            client.introduce(introduction).await
         });
         Ok(answered.await?.members)
     }

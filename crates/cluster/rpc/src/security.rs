@@ -2,8 +2,8 @@
 //!
 //! All connections between nodes have TLS, with a certificate on both sides ([`tls::NodeTls`]). There are two exceptions:
 //! - A node that is joining has no certificate yet. It can only greet, introduce itself and join.
-//! - Connections without TLS are allowed until every node of the cluster has a certificate, so that older programs can be
-//!   upgraded one after the other. After that, existing ones end as soon as something arrives on them.
+//! - Connections without TLS are allowed until every node of the cluster has a certificate, because the first release issued
+//!   none. After that, existing ones end as soon as something arrives on them.
 //!
 //! `server` creates a [`Security`], and updates it when the catalog changes.
 

@@ -4,9 +4,10 @@
 
 use access::audit_filter::AuditFilter;
 use access::oidc::Providers;
+use advice::doctor::AccessSetup;
 use bson::{Bson, Document};
 use serde_json::{Value, json};
-use wire::{AccessPolicy, AccessSetup};
+use wire::AccessPolicy;
 
 use crate::{Failure, identity_providers};
 

@@ -46,7 +46,7 @@ pub(crate) struct Certificates {
     /// What was last issued.
     pub(crate) issued: Mutex<Option<Issued>>,
     /// When the certificates in the files of the options expire, as they were last read.
-    pub(crate) file_expiries: Mutex<Vec<wire::CertificateExpiry>>,
+    pub(crate) file_expiries: Mutex<Vec<advice::doctor::CertificateExpiry>>,
 }
 
 /// A certificate, and the [`catalog::Trust::version`] of its authority.

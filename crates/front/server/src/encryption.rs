@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use advice::doctor::encryption::{KeyRequests, NodeEncryption};
 use base::{LogIndex, ShardId};
 use parking_lot::Mutex;
 use replica::pace::{Kind, Task};
 use router::Host;
 use storage::{DataDirectory, Purpose};
 use tracing::info;
-use wire::{KeyRequests, NodeEncryption};
 
 use crate::engines::Engines;
 use crate::key_source::{KeySource, public_key_ids};

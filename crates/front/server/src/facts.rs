@@ -48,10 +48,10 @@ impl Facts for ProcessFacts {
         stat_field(&read("/proc/self/stat"), 12).unwrap_or(0)
     }
 
-    fn effort(&self) -> wire::Effort {
+    fn effort(&self) -> monitoring::history::Effort {
         let (ticks, _) = times(&read("/proc/self/stat")).unwrap_or_default();
         let fsyncs = (self.log_statistics)().durations;
-        wire::Effort {
+        monitoring::history::Effort {
             cpu_us: ticks.saturating_mul(1_000_000) / rustix::param::clock_ticks_per_second(),
             fsyncs: fsyncs.count(),
             fsync_us: fsyncs.sum_ns / 1_000,

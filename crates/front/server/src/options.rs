@@ -323,7 +323,7 @@ impl Options {
                 .or(file.disk_reserve_bytes.map(|size| size.0))
                 .unwrap_or(DISK_RESERVE_BYTES_DEFAULT),
             versions: self.versions()?,
-no_change_log: self.no_change_log || file.no_change_log.unwrap_or(false),
+            no_change_log: self.no_change_log || file.no_change_log.unwrap_or(false),
             port_file: self.port_file.clone(),
             log_format: self.log_format.or(file.log_format),
         };

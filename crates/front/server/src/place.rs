@@ -164,14 +164,7 @@ impl JoiningNode<'_> {
     }
 
     fn refused(&self, seed: &str, message: &str) -> Failure {
-        // Releases without witnesses take this node for a much newer program.
-        let reason = match message.strip_suffix("first upgrade all nodes to a release in between") {
-            Some(versions) if self.settings.witness => {
-                format!("{versions}upgrade all nodes before you add a witness")
-            }
-            _ => message.to_owned(),
-        };
-        Failure::Start(format!("{seed} refuses this node: {reason}"))
+        Failure::Start(format!("{seed} refuses this node: {message}"))
     }
 
     /// How the node recognises its cluster. Fails if it could not, and other machines could pass for the cluster.

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use advice::doctor::{CertificateExpiry, NodeSetup};
 use futures::future::BoxFuture;
 use storage::{DataDirectory, Identity, SetAside};
-use wire::{CertificateExpiry, NodeSetup};
 
 use crate::access_options;
 use crate::certificates::Certificates;
@@ -31,7 +31,7 @@ pub(crate) fn describe(settings: &Settings, certificates: &Certificates, has_for
         machine: Some(read(BOOT_ID_FILE).trim().to_owned()).filter(|id| !id.is_empty()),
         is_exposed: settings.client_ips().any(|ip| !ip.is_loopback()),
         requires_sign_in: settings.auth,
-        access: Some(access_options::describe(&settings.access, settings.audit_log.is_some())),
+        access: access_options::describe(&settings.access, settings.audit_log.is_some()),
         requires_tls: settings.security.clients.as_ref().is_some_and(|clients| clients.is_required),
         is_insecure: settings.insecure,
         has_test_commands: settings.test_commands,

@@ -72,7 +72,8 @@ impl StoppedNode {
 /// The catalog in a store of format 1, if the directory has such a store and it can be read.
 pub(crate) fn first_format_catalog(directory: &DataDirectory) -> Option<Catalog> {
     let Identity { cluster_id, node_id: node } = directory.identity()?.clone();
-    let store = Arc::new(FjallStore::open(&directory.store_path(), &store_options(directory, None).ok()?).ok()??);
+    let store =
+        Arc::new(FjallStore::open(&directory.store_path(), &store_options(directory, None).ok()?).ok()??);
     let log = Arc::new(SalvagedLog::open(&directory.raft_path(), &log_options(directory)).ok()?);
     Survivor { cluster_id, node, store, log, findings: Findings::default() }.catalog()
 }

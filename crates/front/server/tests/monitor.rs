@@ -167,7 +167,7 @@ async fn metrics_outlive_a_restart_and_a_damaged_file_loses_nothing_else() {
     };
 
     // A rate takes two samples, so the next process has no point of its own until then.
-    let stopped = bson::DateTime::now().saturating_add_duration(wire::SAMPLE_INTERVAL);
+    let stopped = bson::DateTime::now().saturating_add_duration(monitoring::history::SAMPLE_INTERVAL);
     let node = start(directory.path(), "ash", None).await;
     assert!(is_before(measured_times(&node).await, stopped));
     node.stop().await.expect("stops");

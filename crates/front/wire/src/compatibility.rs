@@ -14,7 +14,7 @@ use document::{DocRef, Value, Variables};
 use crate::call::Spec;
 use crate::command::unsupported::UNSUPPORTED;
 use crate::command::{STATEMENTS, TABLE};
-use crate::fields::{Field, GENERIC, Support, Unless};
+use crate::request::fields::{Field, GENERIC, Support, Unless};
 
 const INTRODUCTION: &str = "\
 # Compatibility

@@ -17,52 +17,16 @@ fn shrunk(load_split: Option<LoadSplit>) -> CollectionRecord {
         founder: true,
         successor: None,
     };
-    let placement = |(shard, hashes)| ShardPlacement {
-        shard: ShardId(shard),
-        hashes,
-        replicas: (1..=3).map(replica).collect(),
-        leaving: Vec::new(),
-        witness: None,
-        leaving_witnesses: Vec::new(),
-        cancels: 0,
-        builder: None,
-        is_paired: false,
-        since: Epoch(1),
+    let placement = |(shard, hashes)| {
+        ShardPlacement::new(ShardId(shard), hashes, (1..=3).map(replica).collect(), Epoch(1))
     };
+    let shards = (1..).zip(HashRange::WHOLE.split(18)).map(placement).collect();
+    let namespace = Namespace::new("shop", "orders").expect("is valid");
     CollectionRecord {
-        id: CollectionId(1),
-        uuid: [0; 16],
-        namespace: Namespace::new("shop", "orders").expect("is valid"),
-        revision: Default::default(),
-        options: Default::default(),
-        state: CollectionState::Active,
-        indexes: Vec::new(),
-        next_index: IndexId(1),
-        index_drops: 0,
-        failures: Vec::new(),
-        key_choice: None,
         shard_key: ShardKey::placing_by("user", Epoch(1)).into(),
-        shards_min: 1,
-        key_pattern: bson::Document::new(),
-        shard_map: ShardMap {
-            epoch: Epoch(1),
-            shards: (1..).zip(HashRange::WHOLE.split(18)).map(placement).collect(),
-        },
-        built: Vec::new(),
-        births: Vec::new(),
-        reshard: None,
         reshards: 1,
-        last_reshard: None,
         load_split: load_split.map(Box::new),
-        retired: Vec::new(),
-        closed: Vec::new(),
-        search_indexes: Vec::new(),
-        search_index_changes: 0,
-        created: None,
-        kept_drop: None,
-        is_restored: false,
-        is_fenced: false,
-        log: Default::default(),
+        ..CollectionRecord::new(CollectionId(1), namespace, ShardMap { epoch: Epoch(1), shards })
     }
 }
 
@@ -72,7 +36,7 @@ fn first_round(record: CollectionRecord) -> Vec<String> {
     server.recorder.key_candidates.lock().push(Arc::new(record));
     server.runtime.block_on(async {
         tokio::time::pause();
-        let watching = Box::pin(server.state.choose_keys());
+        let watching = Box::pin(advice::KeyChooser(&server.state.monitor).run());
         tokio::time::timeout(Duration::from_secs(15), watching).await.expect_err("does not end");
     });
     server.recorder.calls.lock().clone()

@@ -373,6 +373,42 @@ pub struct CollectionRecord {
 }
 
 impl CollectionRecord {
+    /// An active collection without options, whose only index and whose shard key are on `_id`.
+    pub fn new(id: CollectionId, namespace: Namespace, shard_map: ShardMap) -> CollectionRecord {
+        CollectionRecord {
+            id,
+            uuid: [0; 16],
+            namespace,
+            revision: Default::default(),
+            options: Default::default(),
+            state: CollectionState::Active,
+            indexes: vec![(IndexSpec::id_index(), IndexState::Ready)],
+            next_index: IndexId(1),
+            index_drops: 0,
+            failures: Vec::new(),
+            shard_key: vec!["_id".to_owned()],
+            shards_min: 1,
+            key_pattern: Default::default(),
+            shard_map,
+            built: Vec::new(),
+            births: Vec::new(),
+            reshard: None,
+            reshards: 0,
+            last_reshard: None,
+            load_split: None,
+            retired: Vec::new(),
+            closed: Vec::new(),
+            search_indexes: Vec::new(),
+            search_index_changes: 0,
+            created: None,
+            kept_drop: None,
+            is_restored: false,
+            is_fenced: false,
+            key_choice: None,
+            log: Default::default(),
+        }
+    }
+
     /// The index called `name`.
     pub fn index(&self, name: &str) -> Option<&(IndexSpec, IndexState)> {
         self.indexes.iter().find(|(spec, _)| spec.name == name && !spec.options.is_implicit)

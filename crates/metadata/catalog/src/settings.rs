@@ -89,7 +89,6 @@ pub const HISTORY_ENABLED: Flag = Flag { name: "historyEnabled", default: false 
 pub const HISTORY_DROP_MIN_SECONDS: Number =
     Number { name: "historyDropMinAgeSeconds", default: 60 * 60, min: 0, max: i32::MAX };
 
-
 /// Whether vector indexes without the option `approximate` give approximate results.
 pub const APPROXIMATE_VECTOR_SEARCH: Flag = Flag { name: "approximateVectorSearch", default: false };
 
@@ -124,7 +123,6 @@ pub const PARAMETERS: &[Parameter] = &[
     Parameter::Number(COLUMNS_UNUSED_SECONDS),
     Parameter::Number(HISTORY_DROP_MIN_SECONDS),
     Parameter::Flag(HISTORY_ENABLED),
-    
     Parameter::Number(LOG_LEVEL),
     Parameter::Flag(QUIET),
     Parameter::Number(TRUSTED_DATE),

@@ -369,7 +369,6 @@ impl Catalog {
         Versions::newest_common(self.deciding_versions().map(|facts| facts.versions))
     }
 
-
     /// The members whose programs the version must wait for. In an outdated cluster, those with an old program cannot return without an upgrade.
     pub(crate) fn deciding_versions(&self) -> impl Iterator<Item = &crate::NodeFacts> {
         let members = self.nodes.values().filter(|node| node.is_member()).map(|node| &node.facts);

@@ -15,7 +15,7 @@
 //! | `controller::sharding::placement_key` | the command that sets a key |
 //! | `coordinator::route::placement_key` | which operations go to a home shard |
 //! | `coordinator::writes::placement_key` | the sending of such writes |
-//! | `wire::key_advice` | the automatic choice of a key |
+//! | `advice::keys` | the automatic choice of a key |
 //!
 //! Always holds: the home has its note before the stray is committed, and keeps it until all documents are placed anew. So a view
 //! without the note has all documents with the value.

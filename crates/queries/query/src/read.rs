@@ -74,8 +74,7 @@ pub struct ReadSpec {
     /// What the reader does with the documents, if it does not need all of them. A node may ignore it.
     #[n(21)]
     pub demand: Option<Demand>,
-    /// The hashes of the values of a placement key, if the read goes only to their shards. Since the cluster's version 18, and for
-    /// the target of a write since version 23.
+    /// The hashes of the values of a placement key, if the read goes only to their shards.
     #[n(22)]
     pub placed: Option<Vec<u64>>,
     /// Set if the read serves an `explain`, and so counts as no use of an index or of columns. A shard that explains it stops

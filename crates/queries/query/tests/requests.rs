@@ -61,7 +61,7 @@ fn a_repeated_change_of_state_writes_nothing() {
         assert_eq!(evaluation.reply, Ok(ShardReply::Configured));
         assert!(evaluation.batch.is_empty());
     }
-    let purge = ShardCommand::PurgeIndex { index: index.id, limit: 10 };
+    let purge = ShardCommand::PurgeIndex(index.id);
     assert_eq!(refusal(&mut shard, &purge), Code::ILLEGAL_OPERATION);
 }
 

@@ -239,8 +239,7 @@ impl Shard {
 
     fn drop_index(&mut self, id: IndexId) {
         self.run(&ShardCommand::Configure(ConfigChange::DropIndex(id)));
-        let purge = ShardCommand::PurgeIndex { index: id, limit: 2 };
-        while let Ok(ShardReply::Purged { done: false, .. }) = self.run(&purge).reply {}
+        self.run(&ShardCommand::PurgeIndex(id));
         assert!(self.state().index(id).is_none(), "an index without entries is gone");
     }
 

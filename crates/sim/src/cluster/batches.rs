@@ -28,7 +28,7 @@ impl Client {
             WriteStatement::Insert(encode(&doc! { "_id": id, "alias": id, "tag": 0_i64, "seat": seat }))
         };
         let command = WriteCommand::new(namespace(THINGS), documents.iter().map(insertion).collect());
-        let (Written { reply, .. }, _) = self.write(Write::Write(command)).await;
+        let Written { reply, .. } = self.write(Write::Write(command)).await;
         let errors: Vec<_> = reply.write_errors.iter().map(|(at, error)| (*at as u64, error.code)).collect();
         let inserted = failing.unwrap_or(length);
         if reply.n != inserted || errors != Vec::from_iter(failing.map(|at| (at, Code::DUPLICATE_KEY))) {
@@ -51,7 +51,7 @@ impl Client {
             statements.extend(["$push", "$inc"].map(|operator| change(&names[0], operator)));
         }
         let begun = Vec::from_iter(names.iter().map(|name| self.world.history.lock().begin_increment(name)));
-        let (Written { reply, .. }, _) =
+        let Written { reply, .. } =
             self.write(Write::Write(WriteCommand::new(namespace(THINGS), statements))).await;
         let errors = reply.write_errors.iter().map(|(at, _)| *at);
         if reply.n_modified != names.len() as u64 || errors.ne(fails.then_some(names.len())) {

@@ -169,7 +169,7 @@ impl Client {
                 history.uncertain_collections.insert(name.to_owned());
             }
         }
-        let (Written { reply, .. }, _) = self.write(insert(QUIET, &doc! { "_id": "first" })).await;
+        let Written { reply, .. } = self.write(insert(QUIET, &doc! { "_id": "first" })).await;
         self.expect_one(&reply, "insert into the quiet collection");
     }
 
@@ -183,7 +183,7 @@ impl Client {
             let mut document =
                 doc! { "_id": &name, "alias": &name, "n": 0_i64, "items": [], "seat": seat, "tag": tag };
             document.insert("pad", padding(self.world.options.seed));
-            let (Written { reply, .. }, _) = self.write(insert(THINGS, &document)).await;
+            let Written { reply, .. } = self.write(insert(THINGS, &document)).await;
             self.expect_one(&reply, &format!("insert {name}"));
             self.world.history.lock().documents.insert(name, seat);
         }
@@ -240,8 +240,7 @@ impl Client {
         let name = self.pick("register");
         let value = i64::from(self.number) * 1_000_000 + self.txn + 1;
         let invoked = self.now();
-        let (Written { reply, .. }, _) =
-            self.write(self.update(&name, doc! { "$set": { "n": value } })).await;
+        let Written { reply, .. } = self.write(self.update(&name, doc! { "$set": { "n": value } })).await;
         self.expect_one(&reply, &format!("write {name}"));
         self.world.history.lock().note_register(name, invoked, RegisterAction::Write(value));
     }
@@ -261,7 +260,7 @@ impl Client {
 
     pub(super) async fn increment_counter(&mut self, name: &str) {
         let at = self.world.history.lock().begin_increment(name);
-        let (Written { reply, .. }, _) = self.write(self.update(name, doc! { "$inc": { "n": 1_i64 } })).await;
+        let Written { reply, .. } = self.write(self.update(name, doc! { "$inc": { "n": 1_i64 } })).await;
         self.expect_one(&reply, &format!("increment {name}"));
         self.world.history.lock().end_increment(name, at);
     }
@@ -274,7 +273,7 @@ impl Client {
         let update = update_statement(self.filter(&name), doc! { "$inc": { "n": 1_i64 } }, false);
         let command =
             FindAndModifyCommand { namespace: namespace(THINGS), statement: update, return_new: true };
-        let (Written { reply, value }, _) = self.write(Write::Modify(command)).await;
+        let Written { reply, value } = self.write(Write::Modify(command)).await;
         self.expect_one(&reply, &format!("increment and see {name}"));
         let mut history = self.world.history.lock();
         history.end_increment(&name, at);
@@ -296,7 +295,7 @@ impl Client {
         let name = self.pick("list");
         let element = i64::from(self.number) * 1_000_000 + self.txn + 1;
         let push = self.update(&name, doc! { "$push": { "items": element } });
-        let (Written { reply, .. }, _) = self.write(push).await;
+        let Written { reply, .. } = self.write(push).await;
         self.expect_one(&reply, &format!("append to {name}"));
         self.world.history.lock().note_append(name, element);
     }
@@ -337,7 +336,7 @@ impl Client {
         let invoked = self.now();
         let document =
             doc! { "_id": &id, "alias": &id, "tag": 1, "seat": seat, "owner": i32::from(self.number) };
-        let (Written { reply, .. }, sent) = self.write(insert(THINGS, &document)).await;
+        let Written { reply, .. } = self.write(insert(THINGS, &document)).await;
         let mut history = self.world.history.lock();
         let answered = history.now();
         match reply.write_errors.first() {
@@ -346,14 +345,7 @@ impl Client {
                 history.documents.insert(id.clone(), seat);
                 self.own.push(id);
             }
-            Some((_, error)) if is_taken_seat(error) => {
-                history.refusals.push((seat, invoked, answered));
-                // Before cluster version 16, a refusal is not final.
-                if sent > 1 && crate::boot::older_versions(&self.world).is_some() {
-                    history.note_holding(&id, seat, invoked, NEVER);
-                    history.uncertain.insert(id, seat);
-                }
-            }
+            Some((_, error)) if is_taken_seat(error) => history.refusals.push((seat, invoked, answered)),
             _ => history.violation(format!("insert {id}: {reply:?}")),
         }
     }
@@ -362,7 +354,7 @@ impl Client {
         let Some(id) = self.own.pop() else { return };
         let invoked = self.now();
         let command = WriteCommand::new(namespace(THINGS), vec![delete_statement(self.filter(&id))]);
-        let (Written { reply, .. }, _) = self.write(Write::Write(command)).await;
+        let Written { reply, .. } = self.write(Write::Write(command)).await;
         self.expect_one(&reply, &format!("delete {id}"));
         let mut history = self.world.history.lock();
         let answered = history.now();
@@ -423,7 +415,7 @@ impl Client {
             })
             .await;
         }
-        let (Written { reply, .. }, _) = self.write(insert(&name, &doc! { "_id": "first", "v": 1 })).await;
+        let Written { reply, .. } = self.write(insert(&name, &doc! { "_id": "first", "v": 1 })).await;
         self.expect_one(&reply, &format!("insert into {name}"));
         self.world.history.lock().collections.insert(name.clone());
         if self.world.chance(50) {
@@ -447,7 +439,7 @@ impl Client {
     /// Checks that a unique index refuses duplicates until it is dropped.
     async fn index_and_refuse(&mut self, name: &str) {
         self.create_index(name, "v", true).await;
-        let (Written { reply: refused, .. }, _) =
+        let Written { reply: refused, .. } =
             self.write(insert(name, &doc! { "_id": "second", "v": 1 })).await;
         if !refused.write_errors.iter().any(|(_, error)| error.code == Code::DUPLICATE_KEY) {
             self.world.violation(format!("a unique index of {name} accepted a duplicate: {refused:?}"));
@@ -464,7 +456,7 @@ impl Client {
             })
         })
         .await;
-        let (Written { reply, .. }, _) = self.write(insert(name, &doc! { "_id": "third", "v": 1 })).await;
+        let Written { reply, .. } = self.write(insert(name, &doc! { "_id": "third", "v": 1 })).await;
         self.expect_one(&reply, &format!("insert into {name} without its index"));
     }
 
@@ -518,24 +510,24 @@ impl Client {
 
     /// Sends a write until it is answered, and sometimes once more after that. Returns the answer and the number of
     /// attempts.
-    pub(super) async fn write(&mut self, mut write: Write) -> (Written, u64) {
+    pub(super) async fn write(&mut self, mut write: Write) -> Written {
         self.txn += 1;
         // Also use statement numbers of large batches, whose results are stored in a different place.
         write.number(i32::try_from(self.txn % 5).expect("below five") * 700);
         self.world.trace(&format!("client {} sends {}: {write:?}", self.number, self.txn));
-        let (written, sent) = self.send(&write).await;
+        let written = self.send(&write).await;
         self.world.trace(&format!("client {} is answered {}", self.number, self.txn));
         let reply = &written.reply;
         if self.world.chance(10) && reply.write_errors.is_empty() {
-            let (again, _) = self.send(&write).await;
+            let again = self.send(&write).await;
             if !again.repeats(&written) {
                 self.world.violation(format!("{written:?} was answered {again:?} when it was retried"));
             }
         }
-        (written, sent)
+        written
     }
 
-    pub(super) async fn send(&mut self, write: &Write) -> (Written, u64) {
+    pub(super) async fn send(&mut self, write: &Write) -> Written {
         let cx = OperationContext {
             session: Some(SessionId([self.number; 16])),
             txn_number: Some(self.txn),
@@ -554,7 +546,7 @@ impl Client {
                 Box::pin(async move { write.send(&router, &cx).await })
             };
             match call_router(&self.world, self.node, timeout_ms, work).await {
-                Ok(written) => return (written, sent),
+                Ok(written) => return written,
                 Err(failure) => self.wait_after(&failure).await,
             }
         }

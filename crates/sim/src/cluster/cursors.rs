@@ -39,11 +39,7 @@ impl Client {
         };
         let mut expected = self.own.clone();
         expected.sort_unstable();
-        let sure: Vec<String> = {
-            let history = self.world.history.lock();
-            found.iter().filter(|id| !history.uncertain.contains_key(*id)).cloned().collect()
-        };
-        if sure != expected {
+        if found != expected {
             self.world.violation(format!(
                 "client {} has inserted {expected:?}, but a cursor returned {found:?}",
                 self.number

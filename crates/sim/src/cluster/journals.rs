@@ -66,7 +66,7 @@ impl Client {
         let (name, element) = (self.pick(JOURNAL), self.element(0));
         let operations = [operation(&name, Some(element))];
         self.record("invoke", &operations);
-        let (written, _) = self.write(self.update(&name, doc! { "$push": { "items": element } })).await;
+        let written = self.write(self.update(&name, doc! { "$push": { "items": element } })).await;
         self.expect_one(&written.reply, &format!("append to {name}"));
         self.record("ok", &operations);
     }
@@ -87,7 +87,7 @@ impl Client {
         let at = self.world.history.lock().begin_increment(&name);
         let filter = doc! { "_id": &name, "alias": &name, "seat": seat, "tag": -(at as i64) };
         let update = update_statement(filter, doc! { "$inc": { "n": 1_i64, "tag": -1 } }, false);
-        let (written, _) = self.write(Write::Write(WriteCommand::new(namespace(THINGS), vec![update]))).await;
+        let written = self.write(Write::Write(WriteCommand::new(namespace(THINGS), vec![update]))).await;
         self.expect_one(&written.reply, &format!("move {name}"));
         self.world.history.lock().end_increment(&name, at);
     }
@@ -97,7 +97,7 @@ impl Client {
         let name = self.pick(MOVER);
         let statement = upsert_statement(self.filter(&name), doc! { "$set": { "seen": self.txn } });
         let command = WriteCommand::new(namespace(THINGS), vec![statement]);
-        let (written, _) = self.write(Write::Write(command)).await;
+        let written = self.write(Write::Write(command)).await;
         self.expect_one(&written.reply, &format!("upsert {name}"));
         if !written.reply.upserted.is_empty() {
             self.world.violation(format!("an upsert has inserted {name} again"));

@@ -20,7 +20,7 @@ const DELETION_SECONDS_MAX: u64 = 15;
 /// Searches the nodes abroad for each confined database that is said to be in place.
 pub(super) async fn check(operator: &mut Operator<'_>) {
     for database in DATABASES {
-        if operator.is_upgraded && operator.area_of(database).is_some() {
+        if operator.area_of(database).is_some() {
             let outcome =
                 if check_database(operator, database).await { "in place" } else { "pending or unknown" };
             operator.world.count("check: confined databases", outcome);

@@ -189,11 +189,7 @@ fn draw_with_duplicates(operator: &Operator<'_>) -> Step<Namespace> {
     if operator.clients.collections.lock()[&name].acknowledged.len() < 6 {
         return Err(NotDone::Impossible);
     }
-    // A documented limit: before version 20, the catalog stores the error of a database that is not confined yet.
-    let collection = &operator.clients.collections.lock()[&name];
-    if !operator.is_upgraded && operator.area_of(collection.database).is_none() {
-        operator.world.marks.lock().databases.remove(&collection.mark);
-    }
+
     Ok(name)
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn form(operator: &mut Operator<'_>) -> Step {
         if number == FIRST_NODE.get() {
             start(operator, FIRST_NODE, machine).await;
             introduce(operator, FIRST_NODE).await?;
-        } else if operator.is_upgraded || !is_witness {
+        } else {
             join(operator, machine).await?;
         }
     }
@@ -38,7 +38,7 @@ pub(super) async fn add(operator: &mut Operator<'_>) -> Step {
     if operator.machines.len() >= NODES_MAX || !world.has_room() {
         return Err(NotDone::Impossible);
     }
-    let is_witness = world.options.has_witnesses() && operator.is_upgraded && world.chance(40);
+    let is_witness = world.options.has_witnesses() && world.chance(40);
     join(
         operator,
         Machine {

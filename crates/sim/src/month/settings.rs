@@ -30,8 +30,8 @@ pub(super) async fn turn_everything_on(operator: &mut Operator<'_>) -> Step {
 pub(super) async fn confine(operator: &mut Operator<'_>) -> Step {
     let (world, area) = (operator.world, draw_area(operator));
     let is_too_small = operator.nodes_given(area) < operator.machines.len().min(operator.factor as usize);
-    // The previous version does not record the region of a zone.
-    if is_too_small && world.chance(85) || matches!(area, Area::Zone(_)) && !operator.is_upgraded {
+
+    if is_too_small && world.chance(85) {
         return Err(NotDone::Impossible);
     }
     let survive = world.chance(10).then_some(Domain::Zone);
@@ -58,10 +58,10 @@ pub(super) async fn change_factor(operator: &mut Operator<'_>) -> Step {
         true => world.pick(&[1, 2, 2, 2, 2, 3, 3, 4]),
         false => world.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]),
     };
-    // An upgraded cluster gets its witnesses when the factor is set to 2 again.
+    // A cluster without witnesses gets its witnesses when the factor is set to 2 again.
     let adds_witnesses =
         factor == 2 && catalog(world).is_some_and(|catalog| !catalog.cluster().has_witnesses);
-    if factor == operator.factor && !(adds_witnesses && operator.is_upgraded) {
+    if factor == operator.factor && !adds_witnesses {
         return Err(NotDone::Impossible);
     }
     set_factor(operator, factor).await

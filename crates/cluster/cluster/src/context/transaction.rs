@@ -658,7 +658,7 @@ impl WriteBuffer {
         state.memory.set(state.memory_bytes())
     }
 
-    /// The events for the commit in a shard. `None` if the collection has never had a log, so that older nodes get none.
+    /// The events for the commit in a shard. `None` if the collection has never had a log.
     pub fn events_for(&self, record: &CollectionRecord, shard: ShardId) -> Option<TransactionEvents> {
         let events = self.state.lock().shards.get(&shard).map(|writes| writes.content.events.clone());
         let events =

@@ -82,11 +82,7 @@ impl Work<'_> {
     /// That of a scan.
     #[inline]
     pub fn of_scan(command: &ScanCommand) -> Work<'static> {
-        if command.read.sort.is_some() || !command.pipeline.is_empty() {
-            Work::Computation
-        } else {
-            Work::Read
-        }
+        if command.read.sort.is_some() { Work::Computation } else { Work::Read }
     }
 
     /// Its claim on shards whose largest value has this size.

@@ -1,6 +1,6 @@
 //! Notices that this node cannot serve its clients while other nodes probably can: it is cut off, or its disk hangs.
 //!
-//! `wire::dismissal` then sends the clients away. Always holds: a node is impaired only if other nodes have a majority without it. So a
+//! `wire::dispatch::dismissal` then sends the clients away. Always holds: a node is impaired only if other nodes have a majority without it. So a
 //! single node never is, nor the survivor of nodes that were stopped, nor a node whose disk is as slow as all others.
 
 use std::collections::BTreeSet;

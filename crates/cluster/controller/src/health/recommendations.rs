@@ -25,10 +25,8 @@ pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
         .chain(automatic_keys(picture.catalog))
         .chain(history(picture.catalog))
         .chain(witnesses(picture.catalog))
-        
         .collect()
 }
-
 
 /// Offers failover to a cluster with two copies and no witnesses.
 fn witnesses(catalog: &Catalog) -> Option<Document> {

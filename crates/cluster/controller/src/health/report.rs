@@ -97,7 +97,7 @@ impl HealthMonitor {
             witnesses
                 .retain(|own| own.leads || own.leader_node.is_none_or(|leader| !connected.contains(&leader)));
             quorums.extend(witnesses.iter().map(|own| (own.shard, own.applied, Quorum::of(&own.membership))));
-            // Earlier programs skip the last three fields. A dead node delays the next version just when they matter.
+
             Box::new(NodeReport {
                 process,
                 primaries,

@@ -153,7 +153,7 @@ fn not_yet(message: String) -> Error {
     Error::new(Code::HOST_UNREACHABLE, message)
 }
 
-/// What nodes report about their replicas. It is read from their status, which programs of all versions send.
+/// What nodes report about their replicas in their status.
 #[derive(Default)]
 struct Groups {
     /// The replicas that vote, by their own word.

@@ -52,10 +52,10 @@ pub(super) enum What {
 
 /// A collection, with the name that it had at the time of an event.
 #[derive(Debug)]
-pub(crate) struct Watched {
-    pub(crate) id: CollectionId,
+pub struct Watched {
+    pub id: CollectionId,
     pub(super) uuid: [u8; 16],
-    pub(crate) namespace: Namespace,
+    pub namespace: Namespace,
 }
 
 /// The change of a collection, a view or a database.

@@ -17,7 +17,7 @@ use super::token::{Kind, StreamPlace};
 
 /// The times up to which a client sees nothing of databases.
 #[derive(Clone, Default)]
-pub(crate) struct Horizons {
+pub struct Horizons {
     ends: BTreeMap<String, Timestamp>,
     /// The log no longer tells which databases have ended up to this time.
     trimmed: Option<Timestamp>,
@@ -33,14 +33,14 @@ struct Step {
 }
 
 impl Horizons {
-    pub(crate) fn hides(&self, database: &str, time: Timestamp) -> bool {
+    pub fn hides(&self, database: &str, time: Timestamp) -> bool {
         self.ends.get(database).copied().max(self.trimmed) >= Some(time)
     }
 }
 
 impl ChangeStreams {
     /// The horizons of an operation's client, as far as they concern times from `since` on.
-    pub(crate) async fn horizons(&self, cx: &OperationContext, since: Timestamp) -> Result<Horizons> {
+    pub async fn horizons(&self, cx: &OperationContext, since: Timestamp) -> Result<Horizons> {
         let reads_all = |roles| {
             let privileges = access::roles::privileges(self.cluster.catalog.copy().access(), roles);
             privileges.allow(Securable::Database(""), const { actions("find") })

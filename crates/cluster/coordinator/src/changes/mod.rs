@@ -53,11 +53,11 @@ use self::token::{Kind, StreamPlace};
 use self::window::Windows;
 use crate::batch_size::{BatchSize, first_batch};
 
-pub(crate) use self::change::Watched;
-pub(crate) use self::horizons::Horizons;
-pub(crate) use self::lookup::Finder;
+pub use self::change::Watched;
+pub use self::horizons::Horizons;
+pub use self::lookup::Finder;
 pub use self::options::is_change_stream;
-pub(crate) use self::past::{Losses, PastEvent, PastReader};
+pub use self::past::{Losses, PastEvent, PastReader};
 pub(crate) use self::stream::Stream;
 
 /// How long a `getMore` waits for events unless its client says so, as in MongoDB.

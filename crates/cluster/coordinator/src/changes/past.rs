@@ -30,35 +30,35 @@ const SILENCE_WAIT: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A reader of past events, which ends at the time when it was opened.
-pub(crate) struct PastReader {
+pub struct PastReader {
     streams: Arc<ChangeStreams>,
     merge: Merge,
     /// The present when it was opened.
-    pub(crate) now: Timestamp,
+    pub now: Timestamp,
     /// The cluster's log has lost what has happened up to this time.
     trimmed: Timestamp,
     /// Whether it also gets the events of writes that have changed nothing.
-    pub(crate) has_unchanged: bool,
+    pub has_unchanged: bool,
 }
 
 /// An event, and its collection with the name that it had then.
-pub(crate) struct PastEvent {
-    pub(crate) collection: Arc<Watched>,
-    pub(crate) logged: LoggedEvent,
+pub struct PastEvent {
+    pub collection: Arc<Watched>,
+    pub logged: LoggedEvent,
 }
 
 /// What a reader may have missed.
 #[derive(Default)]
-pub(crate) struct Losses {
+pub struct Losses {
     /// Anything up to this time.
-    pub(crate) all: Option<Timestamp>,
+    pub all: Option<Timestamp>,
     /// Events of these collections, up to these times.
-    pub(crate) collections: BTreeMap<CollectionId, (Arc<Watched>, Timestamp)>,
+    pub collections: BTreeMap<CollectionId, (Arc<Watched>, Timestamp)>,
 }
 
 impl ChangeStreams {
     /// A time after all acknowledged writes to the databases of a scope.
-    pub(crate) async fn present(&self, cx: &OperationContext, scope: &Scope) -> Result<Timestamp> {
+    pub async fn present(&self, cx: &OperationContext, scope: &Scope) -> Result<Timestamp> {
         self.cluster.catalog.now().await?;
         // Unlike a collection, a database may have time series.
         let scope =
@@ -69,7 +69,7 @@ impl ChangeStreams {
     }
 
     /// A reader of some collections from a time up to `now`, which must be a [`ChangeStreams::present`].
-    pub(crate) fn read_past(
+    pub fn read_past(
         self: &Arc<Self>,
         (from, now): (Timestamp, Timestamp),
         read: HistoryRead,
@@ -83,13 +83,13 @@ impl ChangeStreams {
     }
 
     /// The logs of the shards that have ended.
-    pub(crate) async fn ended_logs(&self) -> Result<Vec<EndedLog>> {
+    pub async fn ended_logs(&self) -> Result<Vec<EndedLog>> {
         CatalogCopy::read(&self.cluster.catalog, &OperationContext::default()).await?.ended_logs()
     }
 
     /// For each of some logs on a node, the time of the newest event that it has lost, or zero. `None` if its replica does not answer. This
     /// reads no event, and wakes no shard.
-    pub(crate) async fn trimmed_until(
+    pub async fn trimmed_until(
         &self,
         cx: &OperationContext,
         node: NodeId,
@@ -121,7 +121,7 @@ impl ChangeStreams {
     }
 
     /// Reads the catalog's log in this node's copy, from a position on. Returns the catalog after its last record.
-    pub(crate) async fn read_definitions(
+    pub async fn read_definitions(
         &self,
         from: EventPosition,
         visit: &mut (dyn FnMut(EventPosition, LogRecord) + Send),
@@ -130,7 +130,7 @@ impl ChangeStreams {
     }
 
     /// Leaves out the collections whose shards are known to have no entry from the start of a period on. This needs no change log.
-    pub(crate) async fn maybe_written<'c>(
+    pub async fn maybe_written<'c>(
         &self,
         mut records: Vec<&'c Arc<CollectionRecord>>,
         (since, until): (Timestamp, Timestamp),
@@ -155,7 +155,7 @@ impl ChangeStreams {
 
 impl PastReader {
     /// The next events. `None` at the end.
-    pub(crate) async fn next(&mut self, cx: &OperationContext) -> Result<Option<Vec<PastEvent>>> {
+    pub async fn next(&mut self, cx: &OperationContext) -> Result<Option<Vec<PastEvent>>> {
         let (ChangeStreams { cluster, feed, .. }, goal) =
             (&*self.streams, EventPosition::first_after(self.now));
         let (mut reached, mut since) = (self.merge.next, cluster.clock.monotonic());
@@ -185,7 +185,7 @@ impl PastReader {
     }
 
     /// What it has missed so far.
-    pub(crate) fn into_losses(self) -> Losses {
+    pub fn into_losses(self) -> Losses {
         let collections = self.merge.history.map(|history| history.lost).unwrap_or_default();
         Losses { all: Some(self.trimmed).filter(|trimmed| *trimmed != Timestamp::default()), collections }
     }

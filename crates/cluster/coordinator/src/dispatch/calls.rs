@@ -29,7 +29,7 @@ impl Dispatcher {
     }
 
     /// Executes an operation on a shard's primary, or on a replica that the read preference allows.
-    pub(crate) fn call_shard(
+    pub fn call_shard(
         &self,
         cx: &OperationContext,
         shard: &ShardRef,
@@ -53,7 +53,7 @@ impl Dispatcher {
     }
 
     /// Makes calls that must all succeed. If several fail, returns the gravest error.
-    pub(crate) fn call_all(
+    pub fn call_all(
         &self,
         cx: &OperationContext,
         calls: Vec<ShardCall>,

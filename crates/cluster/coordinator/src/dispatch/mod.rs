@@ -93,7 +93,7 @@ impl Dispatcher {
     }
 
     /// The node to which a call for a shard's primary would go. `here` is this node's replica of the shard.
-    pub(crate) fn primary_node(&self, shard: &ShardPlacement, here: Option<&ShardHandle>) -> Option<NodeId> {
+    pub fn primary_node(&self, shard: &ShardPlacement, here: Option<&ShardHandle>) -> Option<NodeId> {
         self.client.primary_node(shard, here)
     }
 

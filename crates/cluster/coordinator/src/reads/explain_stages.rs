@@ -149,7 +149,7 @@ impl Figures {
     }
 }
 
-/// The sums of the steps that the shards report. `None` unless all do: older releases do not.
+/// The sums of the steps that the shards report. `None` unless all do.
 fn shard_steps(read: &Document) -> Option<Vec<Figures>> {
     let own = read.get_document("psdb").ok()?;
     let shards = match own.get_array("shardsAsked") {

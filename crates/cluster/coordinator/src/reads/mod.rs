@@ -87,14 +87,14 @@ use controller::Definitions;
 
 /// Executes the reads and aggregations of this node's clients.
 pub struct Reads {
-    pub cluster: Arc<Cluster>,
-    pub dispatcher: Arc<Dispatcher>,
-    pub definitions: Arc<Definitions>,
-    pub writes: Arc<Writes>,
-    pub statistics: Arc<Statistics>,
-    pub advisor: Arc<Advisor>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(crate) definitions: Arc<Definitions>,
+    pub(crate) writes: Arc<Writes>,
+    pub(crate) statistics: Arc<Statistics>,
+    pub(crate) advisor: Arc<Advisor>,
     pub(crate) catalog_views: Arc<CatalogViews>,
-    pub cursors: Arc<Cursors>,
+    pub(crate) cursors: Arc<Cursors>,
 }
 
 impl Reads {

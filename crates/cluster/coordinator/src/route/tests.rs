@@ -49,25 +49,15 @@ impl Described {
     }
 
     fn record(&self) -> Arc<CollectionRecord> {
-        let placement = |(shard, hashes)| ShardPlacement {
-            shard: ShardId(shard),
-            hashes,
-            replicas: self
-                .nodes_of(ShardId(shard))
-                .map(|node| ReplicaPlacement {
-                    replica: ReplicaId(shard),
-                    node,
-                    founder: true,
-                    successor: None,
-                })
-                .collect(),
-            leaving: Vec::new(),
-            witness: None,
-            leaving_witnesses: Vec::new(),
-            cancels: 0,
-            builder: None,
-            is_paired: false,
-            since: Epoch(1),
+        let placement = |(shard, hashes)| {
+            let place =
+                |node| ReplicaPlacement { replica: ReplicaId(shard), node, founder: true, successor: None };
+            ShardPlacement::new(
+                ShardId(shard),
+                hashes,
+                self.nodes_of(ShardId(shard)).map(place).collect(),
+                Epoch(1),
+            )
         };
         let shards =
             (1..).zip(HashRange::WHOLE.split(self.number("shards", 6) as usize)).map(placement).collect();
@@ -84,36 +74,12 @@ impl Described {
             .ok()
             .map(|path| Vec::from(document::ShardKey::placing_by(path, Epoch(1))));
         Arc::new(CollectionRecord {
-            id: CollectionId(1),
-            uuid: [0; 16],
-            namespace: namespace(),
-            revision: Default::default(),
-            options: Default::default(),
-            state: CollectionState::Active,
             indexes: indexes.map(|index| (index, IndexState::Ready)).collect(),
             next_index: IndexId(2),
-            index_drops: 0,
-            failures: Vec::new(),
+
             key_choice: placed.clone().map(|key| catalog::KeyChoice { key, ..Default::default() }),
             shard_key: placed.unwrap_or_else(|| vec![self.0.get_str("key").unwrap_or("_id").to_owned()]),
-            shards_min: 1,
-            key_pattern: Document::new(),
-            shard_map: ShardMap { epoch: Epoch(1), shards },
-            built: Vec::new(),
-            births: Vec::new(),
-            reshard: None,
-            reshards: 0,
-            last_reshard: None,
-            load_split: None,
-            retired: Vec::new(),
-            closed: Vec::new(),
-            search_indexes: Vec::new(),
-            search_index_changes: 0,
-            created: None,
-            kept_drop: None,
-            is_restored: false,
-            is_fenced: false,
-            log: Default::default(),
+            ..CollectionRecord::new(CollectionId(1), namespace(), ShardMap { epoch: Epoch(1), shards })
         })
     }
 

@@ -20,12 +20,12 @@ use super::{NotCommitted, Transactions};
 use crate::read_times::Purpose;
 
 /// A transaction that executes statements of a client's command.
-pub(crate) struct InternalTransaction<'a> {
+pub struct InternalTransaction<'a> {
     transactions: &'a Transactions,
     /// The context of the client's command.
     command: &'a OperationContext,
     /// The context of the transaction's statements.
-    pub(crate) cx: OperationContext,
+    pub cx: OperationContext,
     /// See `Retried::fences`.
     pub(crate) fences: Option<Vec<(ShardId, Fence)>>,
 }
@@ -39,7 +39,7 @@ pub(crate) enum Outcome {
 
 impl Transactions {
     /// Begins a transaction on a snapshot of a collection. `None` if there is no snapshot right now.
-    pub(crate) async fn begin_internal<'a>(
+    pub async fn begin_internal<'a>(
         &'a self,
         cx: &'a OperationContext,
         record: &CollectionRecord,

@@ -64,7 +64,7 @@ pub struct Writes {
 }
 
 impl Writes {
-    pub fn new(
+    pub(crate) fn new(
         cluster: &Arc<Cluster>,
         dispatcher: &Arc<Dispatcher>,
         definitions: &Arc<Definitions>,

@@ -11,52 +11,37 @@ use futures::future::BoxFuture;
 
 use crate::Router;
 
-/// The part of [`Backend`](super::Backend) for the history. An `authority` is `None` if nobody's privileges are checked.
-pub trait HistoryBackend: Send + Sync + 'static {
-    /// The stamp of a command that writes. `None` if the cluster keeps no history.
-    fn new_stamp(&self, cx: &OperationContext, author: &dyn Fn() -> Author) -> Option<Stamp>;
-    /// The reply to `psdbHistory`.
-    fn history<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: HistoryCommand,
-        authority: Option<Arc<Authority>>,
-    ) -> BoxFuture<'a, Result<HistoryReply>>;
-    /// Waits for a while until the nodes have erased the removed histories from their files. Returns the names of those that have not.
-    fn await_erasure<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Vec<String>>>;
-    /// The fields of the reply to `psdbUndo`.
-    fn undo<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: UndoCommand,
-        authority: Option<Arc<Authority>>,
-    ) -> BoxFuture<'a, Result<Document>>;
-}
+backend_part!(
+    /// The part of [`Backend`](super::Backend) for the history. An `authority` is `None` if nobody's privileges are checked.
+    pub trait HistoryBackend {
+        /// The stamp of a command that writes. `None` if the cluster keeps no history.
+        fn new_stamp(&self, cx: &OperationContext, author: &dyn Fn() -> Author) -> Option<Stamp> {
+            self.cluster.ids.new_stamp(cx, author)
+        }
 
-impl HistoryBackend for Router {
-    fn new_stamp(&self, cx: &OperationContext, author: &dyn Fn() -> Author) -> Option<Stamp> {
-        self.cluster.ids.new_stamp(cx, author)
-    }
+        /// The reply to `psdbHistory`.
+        fn history<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            command: HistoryCommand,
+            authority: Option<Arc<Authority>>,
+        ) -> BoxFuture<'a, Result<HistoryReply>> {
+            Box::pin(self.history.history(cx, command, authority))
+        }
 
-    fn history<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: HistoryCommand,
-        authority: Option<Arc<Authority>>,
-    ) -> BoxFuture<'a, Result<HistoryReply>> {
-        Box::pin(self.coordinator.history.history(cx, command, authority))
-    }
+        /// Waits for a while until the nodes have erased the removed histories from their files. Returns the names of those that have not.
+        fn await_erasure<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Vec<String>>> {
+            Box::pin(controller::purge::await_erasure(&self.cluster, cx))
+        }
 
-    fn await_erasure<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Vec<String>>> {
-        Box::pin(controller::purge::await_erasure(&self.cluster, cx))
+        /// The fields of the reply to `psdbUndo`.
+        fn undo<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            command: UndoCommand,
+            authority: Option<Arc<Authority>>,
+        ) -> BoxFuture<'a, Result<Document>> {
+            Box::pin(self.history.undo(cx, command, authority))
+        }
     }
-
-    fn undo<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: UndoCommand,
-        authority: Option<Arc<Authority>>,
-    ) -> BoxFuture<'a, Result<Document>> {
-        Box::pin(self.coordinator.history.undo(cx, command, authority))
-    }
-}
+);

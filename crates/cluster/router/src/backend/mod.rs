@@ -6,6 +6,22 @@
 //! futures contain the whole router. The methods box them without `async_trait`: its bounds on lifetimes make the compiler prove
 //! again for each signature that the router is `Sync`, which was four fifths of the time to check this crate.
 
+/// Declares a part of [`Backend`]. The bodies of its methods are not defaults, but the implementation for [`crate::Router`].
+macro_rules! backend_part {
+    ($(#[$attribute:meta])* pub trait $part:ident {
+        $($(#[$doc:meta])* fn $method:ident $(<$life:lifetime>)? ($($parameter:tt)*) $(-> $result:ty)? $body:block)*
+    }) => {
+        $(#[$attribute])*
+        pub trait $part: Send + Sync + 'static {
+            $($(#[$doc])* fn $method $(<$life>)? ($($parameter)*) $(-> $result)?;)*
+        }
+
+        impl $part for Router {
+            $(fn $method $(<$life>)? ($($parameter)*) $(-> $result)? $body)*
+        }
+    };
+}
+
 mod access;
 mod backup;
 mod cluster;

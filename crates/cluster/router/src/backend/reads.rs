@@ -13,130 +13,111 @@ use futures::future::BoxFuture;
 
 use crate::Router;
 
-/// The part of [`Backend`](super::Backend) for reads.
-#[expect(missing_docs, reason = "each method is the command of its name")]
-pub trait ReadBackend: Send + Sync + 'static {
-    /// The implementation chooses the future for the kind of find, so that the common one is small.
-    fn find<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: FindCommand,
-    ) -> BoxFuture<'a, Result<CursorReply>>;
-    fn count<'a>(&'a self, cx: &'a OperationContext, command: CountCommand) -> BoxFuture<'a, Result<u64>>;
-    fn distinct<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: DistinctCommand,
-    ) -> BoxFuture<'a, Result<DistinctReply>>;
-    fn aggregate<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: AggregateCommand,
-    ) -> BoxFuture<'a, Result<CursorReply>>;
-    fn explain<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: ExplainCommand,
-        verbosity: Verbosity,
-    ) -> BoxFuture<'a, Result<Document>>;
-}
-
-impl ReadBackend for Router {
-    fn find<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: FindCommand,
-    ) -> BoxFuture<'a, Result<CursorReply>> {
-        let awaited = self.awaited(cx, &command.namespace);
-        let read: BoxFuture<'a, Result<CursorReply>> = match cx.at {
-            ReadAt::Now if wants_cutoff(cx) => Box::pin(async move {
-                let command = &command;
-                let find = |cx| async move { self.find(&cx, command.clone()).await };
-                self.cluster.cutoffs.read(cx, find, |reply| self.discard(&reply)).await
-            }),
-            ReadAt::Now => self.coordinator.reads.find(cx, command),
-            _ => Box::pin(self.coordinator.find_at(cx, command)),
-        };
-        self.on_two_disks(cx, awaited, read, Router::discard)
-    }
-
-    fn count<'a>(&'a self, cx: &'a OperationContext, command: CountCommand) -> BoxFuture<'a, Result<u64>> {
-        if wants_cutoff(cx) {
-            return Box::pin(async move {
-                let command = &command;
-                let count = |cx| async move { self.count(&cx, command.clone()).await };
-                self.cluster.cutoffs.read(cx, count, drop).await
-            });
+backend_part!(
+    /// The part of [`Backend`](super::Backend) for reads.
+    #[expect(missing_docs, reason = "each method is the command of its name")]
+    pub trait ReadBackend {
+        /// The implementation chooses the future for the kind of find, so that the common one is small.
+        fn find<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            command: FindCommand,
+        ) -> BoxFuture<'a, Result<CursorReply>> {
+            let awaited = self.awaited(cx, &command.namespace);
+            let read: BoxFuture<'a, Result<CursorReply>> = match cx.at {
+                ReadAt::Now if wants_cutoff(cx) => Box::pin(async move {
+                    let command = &command;
+                    let find = |cx| async move { self.find(&cx, command.clone()).await };
+                    self.cluster.cutoffs.read(cx, find, |reply| self.discard(&reply)).await
+                }),
+                ReadAt::Now => self.coordinator.reads.find(cx, command),
+                _ => Box::pin(self.coordinator.find_at(cx, command)),
+            };
+            self.on_two_disks(cx, awaited, read, Router::discard)
         }
-        let awaited = self.awaited(cx, &command.namespace);
-        self.on_two_disks(cx, awaited, Box::pin(self.coordinator.reads.count(cx, command)), |_, _| ())
-    }
 
-    fn distinct<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: DistinctCommand,
-    ) -> BoxFuture<'a, Result<DistinctReply>> {
-        let awaited = self.awaited(cx, &command.namespace);
-        let read = Box::pin(async move {
-            match cx.at {
-                ReadAt::Now if wants_cutoff(cx) => {
+        fn count<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            command: CountCommand,
+        ) -> BoxFuture<'a, Result<u64>> {
+            if wants_cutoff(cx) {
+                return Box::pin(async move {
                     let command = &command;
-                    let distinct = |cx| async move { self.distinct(&cx, command.clone()).await };
-                    self.cluster.cutoffs.read(cx, distinct, drop).await
-                }
-                ReadAt::Now => {
-                    let values = self.coordinator.reads.distinct(cx, command).await?;
-                    Ok(DistinctReply { values, read_time: None })
-                }
-                _ => self.coordinator.distinct_at(cx, command).boxed().await,
+                    let count = |cx| async move { self.count(&cx, command.clone()).await };
+                    self.cluster.cutoffs.read(cx, count, drop).await
+                });
             }
-        });
-        self.on_two_disks(cx, awaited, read, |_, _| ())
-    }
+            let awaited = self.awaited(cx, &command.namespace);
+            self.on_two_disks(cx, awaited, Box::pin(self.coordinator.reads.count(cx, command)), |_, _| ())
+        }
 
-    fn aggregate<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: AggregateCommand,
-    ) -> BoxFuture<'a, Result<CursorReply>> {
-        // A stream waits only for batches with events, and the output of a pipeline has its write concern.
-        let awaited = self.awaited(cx, &command.namespace);
-        let awaited = awaited.filter(|_| !is_change_stream(&command.pipeline) && !command.writes());
-        let read = Box::pin(async move {
-            match cx.at {
-                ReadAt::Now if wants_cutoff(cx) && command.writes() => {
-                    self.aggregate(&self.cluster.cutoffs.choose(cx).await?, command).await
+        fn distinct<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            command: DistinctCommand,
+        ) -> BoxFuture<'a, Result<DistinctReply>> {
+            let awaited = self.awaited(cx, &command.namespace);
+            let read = Box::pin(async move {
+                match cx.at {
+                    ReadAt::Now if wants_cutoff(cx) => {
+                        let command = &command;
+                        let distinct = |cx| async move { self.distinct(&cx, command.clone()).await };
+                        self.cluster.cutoffs.read(cx, distinct, drop).await
+                    }
+                    ReadAt::Now => {
+                        let values = self.coordinator.reads.distinct(cx, command).await?;
+                        Ok(DistinctReply { values, read_time: None })
+                    }
+                    _ => self.coordinator.distinct_at(cx, command).boxed().await,
                 }
-                ReadAt::Now if wants_cutoff(cx) && !is_change_stream(&command.pipeline) => {
-                    let command = &command;
-                    let aggregate = |cx| async move { self.aggregate(&cx, command.clone()).await };
-                    self.cluster.cutoffs.read(cx, aggregate, |reply| self.discard(&reply)).await
-                }
-                ReadAt::Now => self.coordinator.aggregate(cx, command).await,
-                _ => self.coordinator.aggregate_at(cx, command).boxed().await,
-            }
-        });
-        self.on_two_disks(cx, awaited, read, Router::discard)
-    }
+            });
+            self.on_two_disks(cx, awaited, read, |_, _| ())
+        }
 
-    fn explain<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        command: ExplainCommand,
-        verbosity: Verbosity,
-    ) -> BoxFuture<'a, Result<Document>> {
-        Box::pin(async move {
-            if let ExplainCommand::Aggregate(aggregate) = &command
-                && is_change_stream(&aggregate.pipeline)
-            {
-                return self.coordinator.changes.explain(cx, aggregate);
-            }
-            let cx = &self.coordinator.transactions.at_read_time(cx).await?;
-            self.coordinator.reads.explain(cx, command, verbosity).await
-        })
+        fn aggregate<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            command: AggregateCommand,
+        ) -> BoxFuture<'a, Result<CursorReply>> {
+            // A stream waits only for batches with events, and the output of a pipeline has its write concern.
+            let awaited = self.awaited(cx, &command.namespace);
+            let awaited = awaited.filter(|_| !is_change_stream(&command.pipeline) && !command.writes());
+            let read = Box::pin(async move {
+                match cx.at {
+                    ReadAt::Now if wants_cutoff(cx) && command.writes() => {
+                        self.aggregate(&self.cluster.cutoffs.choose(cx).await?, command).await
+                    }
+                    ReadAt::Now if wants_cutoff(cx) && !is_change_stream(&command.pipeline) => {
+                        let command = &command;
+                        let aggregate = |cx| async move { self.aggregate(&cx, command.clone()).await };
+                        self.cluster.cutoffs.read(cx, aggregate, |reply| self.discard(&reply)).await
+                    }
+                    ReadAt::Now => self.coordinator.aggregate(cx, command).await,
+                    _ => self.coordinator.aggregate_at(cx, command).boxed().await,
+                }
+            });
+            self.on_two_disks(cx, awaited, read, Router::discard)
+        }
+
+        fn explain<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            command: ExplainCommand,
+            verbosity: Verbosity,
+        ) -> BoxFuture<'a, Result<Document>> {
+            Box::pin(async move {
+                if let ExplainCommand::Aggregate(aggregate) = &command
+                    && is_change_stream(&aggregate.pipeline)
+                {
+                    return self.coordinator.changes.explain(cx, aggregate);
+                }
+                let cx = &self.coordinator.transactions.at_read_time(cx).await?;
+                self.coordinator.reads.explain(cx, command, verbosity).await
+            })
+        }
     }
-}
+);
 
 fn wants_cutoff(cx: &OperationContext) -> bool {
     matches!(cx.reads.cutoff, Cutoff::Wanted(_))

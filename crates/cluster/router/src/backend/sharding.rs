@@ -6,163 +6,110 @@ use futures::future::BoxFuture;
 
 use crate::{KeyCandidates, KeyRequest, Router, ShardCount, ShardRequest, ShardSelector};
 
-/// The part of [`Backend`](super::Backend) for sharding.
-#[expect(missing_docs, reason = "each method is the command of its name")]
-pub trait ShardingBackend: Send + Sync + 'static {
-    fn shard_collection<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        request: ShardRequest,
-    ) -> BoxFuture<'a, Result<()>>;
-    fn reshard_collection<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        request: ShardRequest,
-    ) -> BoxFuture<'a, Result<()>>;
-    fn abort_reshard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-    ) -> BoxFuture<'a, Result<()>>;
-    fn pause_reshard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        paused: bool,
-    ) -> BoxFuture<'a, Result<()>>;
-    fn split_shard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        shard: &'a ShardSelector,
-        into: u32,
-    ) -> BoxFuture<'a, Result<()>>;
-    fn merge_shards<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        first: &'a ShardSelector,
-        last: &'a ShardSelector,
-    ) -> BoxFuture<'a, Result<()>>;
-    /// Sets no shard key.
-    fn set_shard_count<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        count: ShardCount,
-    ) -> BoxFuture<'a, Result<()>>;
-    /// Chooses a placement key.
-    fn choose_key<'a>(&'a self, cx: &'a OperationContext, request: KeyRequest) -> BoxFuture<'a, Result<()>>;
-    /// The collections for which this node may choose one by itself.
-    fn key_candidates(&self) -> KeyCandidates;
-    /// The last choice for each collection, as a sentence.
-    fn explain_keys(&self) -> Vec<String>;
-    /// `to` is the name of a node.
-    fn move_shard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        shard: &'a ShardSelector,
-        to: &'a str,
-    ) -> BoxFuture<'a, Result<()>>;
-    /// Returns the name of the node that keeps its replica.
-    fn cancel_move<'a>(
-        &'a self,
-        namespace: &'a Namespace,
-        shard: &'a ShardSelector,
-    ) -> BoxFuture<'a, Result<String>>;
-}
+backend_part!(
+    /// The part of [`Backend`](super::Backend) for sharding.
+    #[expect(missing_docs, reason = "each method is the command of its name")]
+    pub trait ShardingBackend {
+        fn shard_collection<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            request: ShardRequest,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.shard_collection(cx, request))
+        }
 
-impl ShardingBackend for Router {
-    fn set_shard_count<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        count: ShardCount,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.set_shard_count(cx, namespace, count))
-    }
+        fn reshard_collection<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            request: ShardRequest,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.reshard_collection(cx, request))
+        }
 
-    fn choose_key<'a>(&'a self, cx: &'a OperationContext, request: KeyRequest) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.choose_key(cx, request))
-    }
+        fn abort_reshard<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            namespace: &'a Namespace,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.abort_reshard(cx, namespace))
+        }
 
-    fn key_candidates(&self) -> KeyCandidates {
-        self.controller.resharding.key_candidates()
-    }
+        fn pause_reshard<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            namespace: &'a Namespace,
+            paused: bool,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.pause_reshard(cx, namespace, paused))
+        }
 
-    fn explain_keys(&self) -> Vec<String> {
-        self.cluster.catalog.copy().active().filter_map(|record| record.explain_key()).collect()
-    }
+        fn split_shard<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            namespace: &'a Namespace,
+            shard: &'a ShardSelector,
+            into: u32,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.split_shard(cx, namespace, shard, into))
+        }
 
-    fn shard_collection<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        request: ShardRequest,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.shard_collection(cx, request))
-    }
+        fn merge_shards<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            namespace: &'a Namespace,
+            first: &'a ShardSelector,
+            last: &'a ShardSelector,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.merge_shards(cx, namespace, first, last))
+        }
 
-    fn reshard_collection<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        request: ShardRequest,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.reshard_collection(cx, request))
-    }
+        /// Sets no shard key.
+        fn set_shard_count<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            namespace: &'a Namespace,
+            count: ShardCount,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.set_shard_count(cx, namespace, count))
+        }
 
-    fn abort_reshard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.abort_reshard(cx, namespace))
-    }
+        /// Chooses a placement key.
+        fn choose_key<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            request: KeyRequest,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.resharding.choose_key(cx, request))
+        }
 
-    fn pause_reshard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        paused: bool,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.pause_reshard(cx, namespace, paused))
-    }
+        /// The collections for which this node may choose one by itself.
+        fn key_candidates(&self) -> KeyCandidates {
+            self.controller.resharding.key_candidates()
+        }
 
-    fn split_shard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        shard: &'a ShardSelector,
-        into: u32,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.split_shard(cx, namespace, shard, into))
-    }
+        /// The last choice for each collection, as a sentence.
+        fn explain_keys(&self) -> Vec<String> {
+            self.cluster.catalog.copy().active().filter_map(|record| record.explain_key()).collect()
+        }
 
-    fn merge_shards<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        first: &'a ShardSelector,
-        last: &'a ShardSelector,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.resharding.merge_shards(cx, namespace, first, last))
-    }
+        /// `to` is the name of a node.
+        fn move_shard<'a>(
+            &'a self,
+            cx: &'a OperationContext,
+            namespace: &'a Namespace,
+            shard: &'a ShardSelector,
+            to: &'a str,
+        ) -> BoxFuture<'a, Result<()>> {
+            Box::pin(self.controller.moves.move_shard(cx, namespace, shard, to))
+        }
 
-    fn move_shard<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        shard: &'a ShardSelector,
-        to: &'a str,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.moves.move_shard(cx, namespace, shard, to))
+        /// Returns the name of the node that keeps its replica.
+        fn cancel_move<'a>(
+            &'a self,
+            namespace: &'a Namespace,
+            shard: &'a ShardSelector,
+        ) -> BoxFuture<'a, Result<String>> {
+            Box::pin(self.controller.moves.cancel_move(namespace, shard))
+        }
     }
-
-    fn cancel_move<'a>(
-        &'a self,
-        namespace: &'a Namespace,
-        shard: &'a ShardSelector,
-    ) -> BoxFuture<'a, Result<String>> {
-        Box::pin(self.controller.moves.cancel_move(namespace, shard))
-    }
-}
+);

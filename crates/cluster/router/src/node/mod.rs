@@ -25,6 +25,7 @@ pub struct Router {
     pub(crate) shards: Arc<ShardService>,
     pub(crate) controller: Arc<Controller>,
     pub(crate) coordinator: Coordinator,
+    pub(crate) history: undo::History,
 }
 
 impl Router {
@@ -37,7 +38,8 @@ impl Router {
         let controller = Arc::new(Controller::new(&cluster, &shards, &client, &describe));
         let coordinator =
             Coordinator::new(cluster.clone(), client, controller.definitions.clone(), &controller.status);
-        Arc::new(Router { cluster, shards, controller, coordinator })
+        let history = undo::History::new(&cluster, &controller.definitions, &coordinator);
+        Arc::new(Router { cluster, shards, controller, coordinator, history })
     }
 
     /// Makes this node's replicas match the catalog whenever it changes, and replaces damaged ones, until the task is

@@ -118,7 +118,7 @@ impl Reader {
                 })
             })
             .filter(|_| is_small(&command.read));
-        if !command.pipeline.is_empty() || command.stages.is_some() && quota.is_none() {
+        if command.stages.is_some() && quota.is_none() {
             self.cluster.threads.offload(cx).await;
         }
         let view_since = self.cluster.clock.monotonic();

@@ -73,7 +73,7 @@ impl Participant {
         writes: &WriteBuffer,
     ) -> Result<Vec<StatementResult>> {
         let at = cx.at.chosen().expect("a transaction has a snapshot");
-        // Before cluster version 9, the counters in a transaction's changes include all prepared transactions.
+
         let named = named_documents(request);
         let mut footprint = match writes.owner() {
             Some(_) => named.map_or(Footprint::OWN, Footprint::Documents),

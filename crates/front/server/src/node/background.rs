@@ -68,7 +68,7 @@ pub(super) fn start(
     tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::reopen_on_signals(log))));
     tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::watch(log, ground.warnings.clone()))));
     tasks.extend(ground.settings.no_change_log.then(|| spawn(turn_change_log_off(router.clone()))));
- if !ground.settings.auth && !ground.settings.is_initialising {
+    if !ground.settings.auth && !ground.settings.is_initialising {
         tasks.push(spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
     }
     tasks
@@ -182,5 +182,4 @@ async fn turn_change_log_off(router: Arc<Router>) {
         tokio::time::sleep(UPDATE_FACTS_RETRY_DELAY).await;
     }
     info!("the change log of the cluster is off, because of --no-change-log");
-    
 }

@@ -32,15 +32,18 @@ impl Foundation {
         if let Some(held) = self.settings.held_version() {
             return Err(no_way_back(held));
         }
-        let members = catalog.iter().flat_map(|catalog| catalog.nodes()).map(|node| (node.id, node.facts.peer.clone()));
+        let members =
+            catalog.iter().flat_map(|catalog| catalog.nodes()).map(|node| (node.id, node.facts.peer.clone()));
         let known = address_book::load(&self.directory).unwrap_or_default().into_iter().chain(members);
-        let addresses = BTreeSet::from_iter(known.filter(|(node, _)| *node != own.node_id).map(|(_, address)| address));
+        let addresses =
+            BTreeSet::from_iter(known.filter(|(node, _)| *node != own.node_id).map(|(_, address)| address));
         let earlier = |address: String| async move {
             let greeting = rpc::greet(&address, &self.security, GREETING_TIMEOUT).await.ok()?;
             (greeting.cluster_id.as_ref() == Some(&own.cluster_id) && greeting.versions.is_none())
                 .then_some(address)
         };
-        let running = Vec::from_iter(join_all(addresses.into_iter().map(earlier)).await.into_iter().flatten());
+        let running =
+            Vec::from_iter(join_all(addresses.into_iter().map(earlier)).await.into_iter().flatten());
         if running.is_empty() {
             return Ok(());
         }

@@ -244,10 +244,13 @@ impl Foundation {
                 directory.upgrade().is_some_and(|directory| setup::has_former_data(&directory));
             let setup =
                 bson::serialize_to_document(&setup::describe(&settings, &certificates, has_former_data));
-            status.insert(wire::NodeSetup::FIELD, setup.expect("BSON has all its types"));
+            status.insert(advice::doctor::NodeSetup::FIELD, setup.expect("BSON has all its types"));
             if let Some(encryption) = &encryption {
                 let described = bson::serialize_to_document(&encryption.status());
-                status.insert(wire::NodeEncryption::FIELD, described.expect("BSON has all its types"));
+                status.insert(
+                    advice::doctor::encryption::NodeEncryption::FIELD,
+                    described.expect("BSON has all its types"),
+                );
             }
             // The router owns this function, and is made after it.
             if let Some(router) = router.get().and_then(Weak::upgrade) {

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use monitoring::history::DiskSpace;
 use storage::DataDirectory;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use wire::{DiskSpace, WireState};
+use wire::WireState;
 
 /// How often the metrics are saved. A node that is killed loses those of this time.
 const SAVE_INTERVAL: Duration = Duration::from_mins(1);
@@ -51,13 +52,13 @@ async fn record(state: Arc<WireState>, directory: Arc<DataDirectory>, stopped: o
     let sample = async {
         loop {
             state.sample_metrics(*space.borrow());
-            sleep(wire::SAMPLE_INTERVAL).await;
+            sleep(monitoring::history::SAMPLE_INTERVAL).await;
         }
     };
     tokio::select! {
         () = sample => {}
-        () = state.collect_metrics() => {}
-        () = state.choose_keys() => {}
+        () = state.monitor.collect_metrics() => {}
+        () = advice::KeyChooser(&state.monitor).run() => {}
         () = measure_and_save(&state, &directory, &space, stopped) => {}
     }
 }
@@ -74,7 +75,8 @@ async fn measure_and_save(
         let is_last = tokio::time::timeout(pause, &mut stopped).await.is_ok();
         if is_last || saved.elapsed() >= SAVE_INTERVAL {
             let (state, directory) = (state.clone(), directory.clone());
-            let result = spawn_blocking(move || directory.save_metrics(&state.encode_metrics())).await;
+            let result =
+                spawn_blocking(move || directory.save_metrics(&state.monitor.encode_metrics())).await;
             if let Ok(Err(error)) = result
                 && !std::mem::replace(&mut has_warned, true)
             {
@@ -93,7 +95,7 @@ async fn measure_and_save(
 
 fn restore(state: &WireState, directory: &DataDirectory) {
     let reason = match directory.load_metrics() {
-        Ok(Some(saved)) if !state.restore_metrics(&saved) => "they have an unknown format".to_owned(),
+        Ok(Some(saved)) if !state.monitor.restore_metrics(&saved) => "they have an unknown format".to_owned(),
         Ok(_) => return,
         Err(error) => error.to_string(),
     };

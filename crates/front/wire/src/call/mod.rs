@@ -28,15 +28,15 @@ use router::offload::Offload;
 use router::read_time::{Cutoff, ReadAt};
 
 pub(crate) use self::spec::{Audit, CommandFn, Needs, OpCounter, Spec};
-use crate::clients::{Client, RunningCommand};
-use crate::fields::{
+use crate::node::clients::{Client, RunningCommand};
+use crate::node::state::WireState;
+use crate::request::fields::{
     Accepts, Field, Fields, GENERIC, Unless, collation_of, duplicate_field, field, ignored, missing_field,
     refused, unknown_field, wrong_type,
 };
-use crate::metrics::LatencyKind;
-use crate::read_preference;
-use crate::state::WireState;
-use crate::write_concern::{WriteConcern, check_provenance};
+use crate::request::read_preference;
+use crate::request::write_concern::{WriteConcern, check_provenance};
+use monitoring::usage::LatencyKind;
 
 const MISSING_DATABASE: Code = Code(40_571);
 
@@ -680,7 +680,7 @@ pub(crate) fn share(body: &Bytes, value: &[u8]) -> DocBuf {
 /// Reads `{id: UUID, uid: digest of the user}`. Ignores unknown fields, which MongoDB refuses.
 fn read_session_id<'d>(owner: &'static str, document: RawDoc<'d>) -> Result<(SessionId, Option<&'d [u8]>)> {
     const FIELDS: &[Field] = &[
-        crate::fields::required("id", Accepts::Any),
+        crate::request::fields::required("id", Accepts::Any),
         ignored("txnNumber", Accepts::Any, "internal"),
         ignored("txnUUID", Accepts::Any, "internal"),
         field("uid", Accepts::Any),

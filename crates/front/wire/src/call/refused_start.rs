@@ -10,7 +10,7 @@ use ring::digest::{Context, Digest, SHA256};
 use router::read_time::ReadAt;
 
 use super::Call;
-use crate::clients::Client;
+use crate::node::clients::Client;
 
 /// The fields in which the repetition may differ.
 const VOLATILE: [&[u8]; 4] = [b"$clusterTime", b"maxTimeMS", b"readConcern", b"startTransaction"];

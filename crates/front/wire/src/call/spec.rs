@@ -4,11 +4,11 @@ use access::audit_filter::DataAccess;
 use access::{Action, Authority};
 use base::Result;
 use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 
 use super::Call;
-use crate::fields::Field;
-use crate::metrics::LatencyKind;
+use crate::request::fields::Field;
 
 /// The specification of a command.
 pub(crate) struct Spec {
@@ -147,7 +147,7 @@ impl Spec {
         }
     }
 
-    /// Whether it shows that an application still uses this node (`crate::planned_stop`).
+    /// Whether it shows that an application still uses this node (`crate::serving::planned_stop`).
     pub(crate) fn is_work(&self) -> bool {
         matches!(self.latency, LatencyKind::Read | LatencyKind::Write)
             || matches!(self.name, "commitTransaction" | "abortTransaction")

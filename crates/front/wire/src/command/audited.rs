@@ -12,9 +12,9 @@ use router::command::{CursorId, Scope};
 use super::rules::full_target;
 use super::spec_of;
 use super::writes::bulk_write;
-use crate::audited_command::is_filtered;
-use crate::authorization::{call_target, pipeline};
 use crate::call::{Audit, Call};
+use crate::checks::audited_command::is_filtered;
+use crate::checks::authorization::{call_target, pipeline};
 
 /// Reads the collection of the first field, or else the whole database.
 pub(super) fn read(call: &Call<'_>) -> Vec<DataAccess> {

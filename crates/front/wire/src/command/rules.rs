@@ -8,8 +8,8 @@ use router::command::CursorId;
 use super::diagnostics::current_op::own_operations;
 use super::spec_of;
 use super::writes::bulk_write::{self, Kind};
-use crate::authorization::{call_target, is_allowed, pipeline};
 use crate::call::Call;
+use crate::checks::authorization::{call_target, is_allowed, pipeline};
 
 const BYPASS_VALIDATION: ActionSet = actions("bypassDocumentValidation");
 const CHANGE_COLLECTION: ActionSet = actions("collMod");
@@ -167,7 +167,7 @@ pub(crate) fn get_more(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     };
     let Some(Value::Int64(cursor)) = call.target.decode() else { return Ok(own) };
     if let Some(watch) = call.state.backend.cursor_watch(CursorId(cursor)) {
-        return Ok(crate::authorization::pipeline::may_watch(authority, &watch.scope));
+        return Ok(crate::checks::authorization::pipeline::may_watch(authority, &watch.scope));
     }
     let inputs = call.state.backend.cursor_inputs(CursorId(cursor));
     let others = inputs.iter().flat_map(|inputs| inputs.iter());

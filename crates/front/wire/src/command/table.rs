@@ -7,9 +7,9 @@ use super::{
     backups, cluster, collections, diagnostics, history, indexes, reads, sessions, unsupported, users, writes,
 };
 use crate::call::Spec;
-use crate::fields::Field;
-use crate::metrics::CommandCounts;
-use crate::state::WireState;
+use crate::node::metrics::CommandCounts;
+use crate::node::state::WireState;
+use crate::request::fields::Field;
 
 /// All commands, sorted by name.
 pub(crate) static TABLE: &[&Spec] = &[
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn no_command_declares_a_field_twice_or_redeclares_a_generic_field() {
         for spec in TABLE {
-            let generic = crate::fields::GENERIC.iter();
+            let generic = crate::request::fields::GENERIC.iter();
             let mut names: Vec<&str> = spec.fields.iter().chain(generic).map(|field| field.name).collect();
             names.sort_unstable();
             assert!(names.is_sorted_by(|a, b| a < b), "{}: {names:?}", spec.name);

@@ -1,4 +1,4 @@
-//! Sends a change stream away again that its driver has resumed on an impaired node (`crate::dismissal`).
+//! Sends a change stream away again that its driver has resumed on an impaired node (`crate::dispatch::dismissal`).
 //!
 //! A driver gives a stream up if the resuming `aggregate` fails, but it resumes after any number of failed `getMore`. So the `aggregate`
 //! succeeds, with a cursor that does not exist. The driver then selects a node anew, until it finds one that is well.
@@ -15,7 +15,7 @@ use protocol::reply::Reply;
 use super::stream_labels;
 use crate::call::Call;
 use crate::command::reads::aggregate;
-use crate::dismissal::DEFERRED_CURSOR;
+use crate::dispatch::dismissal::DEFERRED_CURSOR;
 
 /// How long the `getMore` waits, so that a driver without another node does not spin.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -49,7 +49,7 @@ pub(super) fn is_continued(call: &Call<'_>) -> bool {
 /// Delays that `getMore`, which then fails with `CursorNotFound` (43). That error leaves the driver's other connections alone.
 /// Behind a load balancer only a new connection reaches another node, so there the `getMore` waits for its dismissal.
 pub(super) async fn pause(call: &Call<'_>) -> Result<()> {
-    while call.state.impairment().is_some() && call.state.phase() < crate::state::Phase::Closing {
+    while call.state.impairment().is_some() && call.state.phase() < crate::node::state::Phase::Closing {
         tokio::time::sleep(PAUSE).await;
         call.context.interrupt.check()?;
         if !call.client.is_load_balanced() {

@@ -75,8 +75,8 @@ impl Facts for FixedFacts {
         5
     }
 
-    fn effort(&self) -> wire::Effort {
-        wire::Effort::default()
+    fn effort(&self) -> monitoring::history::Effort {
+        monitoring::history::Effort::default()
     }
 
     fn disk(&self) -> (u64, u64) {

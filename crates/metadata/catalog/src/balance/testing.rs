@@ -242,49 +242,9 @@ fn collection(
         });
         let begin = width * at as u32;
         let end = if at + 1 == shards.len() { u32::MAX } else { begin + width - 1 };
-        ShardPlacement {
-            shard: ShardId(first.get() + at as u64),
-            hashes: HashRange::from([(begin, 0), (end, u32::MAX)]),
-            replicas: replicas.collect(),
-            leaving: Vec::new(),
-            witness: None,
-            leaving_witnesses: Vec::new(),
-            cancels: 0,
-            builder: None,
-            is_paired: false,
-            since: Epoch(1),
-        }
+        let hashes = HashRange::from([(begin, 0), (end, u32::MAX)]);
+        ShardPlacement::new(ShardId(first.get() + at as u64), hashes, replicas.collect(), Epoch(1))
     });
-    CollectionRecord {
-        id,
-        uuid: [0; 16],
-        namespace: Namespace::new("shop", &format!("things{}", id.get())).expect("valid"),
-        revision: Revision::default(),
-        options: CollectionOptions::default(),
-        state: CollectionState::Active,
-        indexes: vec![(IndexSpec::id_index(), IndexState::Ready)],
-        next_index: IndexId(1),
-        index_drops: 0,
-        failures: Vec::new(),
-        shard_key: vec!["_id".to_owned()],
-        shards_min: 1,
-        key_pattern: doc! {},
-        shard_map: ShardMap { epoch: Epoch(1), shards: placed.collect() },
-        built: Vec::new(),
-        births: Vec::new(),
-        reshard: None,
-        reshards: 0,
-        last_reshard: None,
-        load_split: None,
-        retired: Vec::new(),
-        closed: Vec::new(),
-        search_indexes: Vec::new(),
-        search_index_changes: 0,
-        created: None,
-        kept_drop: None,
-        is_restored: false,
-        is_fenced: false,
-        key_choice: None,
-        log: crate::CollectionLog::default(),
-    }
+    let namespace = Namespace::new("shop", &format!("things{}", id.get())).expect("valid");
+    CollectionRecord::new(id, namespace, ShardMap { epoch: Epoch(1), shards: placed.collect() })
 }

@@ -60,36 +60,20 @@ pub(super) fn new_collection(
     let shards = reshard::new_shards(catalog, &mut counters, policy, first_epoch(), &ranges)?;
     let shard_key = sharding.map_or_else(|| vec!["_id".to_owned()], |sharding| sharding.shard_key.clone());
     let mut record = CollectionRecord {
-        id: catalog.counters.collection,
         uuid,
-        namespace: namespace.clone(),
-        revision: Revision::default(),
         options: options.clone(),
-        state: CollectionState::Active,
-        index_drops: 0,
-        failures: Vec::new(),
         next_index: IndexId(u32::try_from(indexes.len()).unwrap_or(u32::MAX)),
-        births: Vec::new(),
+
         indexes,
         shard_key,
         shards_min: count,
         key_pattern: sharding.map(|sharding| sharding.key_pattern.clone()).unwrap_or_default(),
-        shard_map: ShardMap { epoch: first_epoch(), shards },
-        built: Vec::new(),
-        reshard: None,
-        reshards: 0,
-        last_reshard: None,
-        load_split: None,
-        retired: Vec::new(),
-        closed: Vec::new(),
-        search_indexes: Vec::new(),
-        search_index_changes: 0,
-        key_choice: None,
-        log: crate::CollectionLog::default(),
         created: Some(time),
-        kept_drop: None,
-        is_restored: false,
-        is_fenced: false,
+        ..CollectionRecord::new(
+            catalog.counters.collection,
+            namespace.clone(),
+            ShardMap { epoch: first_epoch(), shards },
+        )
     };
     record.log = log::first_log(catalog, &record);
     implicit::add_implicit_indexes(&mut record, IndexState::Ready);

@@ -175,18 +175,9 @@ pub(super) fn new_shards(
         let shard = counters.shard;
         counters.shard = shard.next();
         let mut place = |node, founder| ReplicaPlacement { founder, ..new_replica(counters, node) };
-        ShardPlacement {
-            shard,
-            hashes: *hashes,
-            replicas: copies.into_iter().enumerate().map(|(at, node)| place(node, at < founders)).collect(),
-            leaving: Vec::new(),
-            witness: witness.map(|node| place(node, true)),
-            leaving_witnesses: Vec::new(),
-            cancels: 0,
-            builder: None,
-            is_paired,
-            since,
-        }
+        let replicas = copies.into_iter().enumerate().map(|(at, node)| place(node, at < founders)).collect();
+        let witness = witness.map(|node| place(node, true));
+        ShardPlacement { witness, is_paired, ..ShardPlacement::new(shard, *hashes, replicas, since) }
     });
     Ok(shards.collect())
 }

@@ -661,7 +661,6 @@ fn members_that_are_down_keep_no_outdated_cluster_at_its_version() {
     assert_eq!(upgraded_from(LAST_RELEASE).supported_version(), LAST_RELEASE);
 }
 
-
 fn binary(bytes: &[u8]) -> bson::Binary {
     bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: bytes.to_vec() }
 }

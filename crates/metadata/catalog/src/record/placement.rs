@@ -101,6 +101,28 @@ impl TryFrom<StoredPlacement> for ShardPlacement {
 }
 
 impl ShardPlacement {
+    /// A shard with only these copies.
+    pub fn new(
+        shard: ShardId,
+        hashes: HashRange,
+        replicas: Vec<ReplicaPlacement>,
+        since: Epoch,
+    ) -> ShardPlacement {
+        let (leaving, witness, leaving_witnesses, cancels, builder, is_paired) = Default::default();
+        ShardPlacement {
+            shard,
+            hashes,
+            replicas,
+            leaving,
+            witness,
+            leaving_witnesses,
+            cancels,
+            builder,
+            is_paired,
+            since,
+        }
+    }
+
     /// Whether it is a target of a reshard whose group does not exist yet, or lacks voters. Nothing may be written to it.
     pub fn is_unborn(&self) -> bool {
         self.builder.is_some()

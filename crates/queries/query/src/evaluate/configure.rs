@@ -199,10 +199,7 @@ fn naming(mut stop: Stop, document: &DocBuf) -> Stop {
 
 pub(super) fn purge(state: &ShardState, reader: &dyn Reader, index: IndexId) -> Result<Evaluation, Fault> {
     match state.index(index).map(|index| index.state) {
-        None => {
-            let reply = ShardReply::Purged { done: true };
-            return Ok(Evaluation::new(KvBatch::default(), Ok(reply)));
-        }
+        None => return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Purged))),
         Some(IndexState::Dropping) => {}
         Some(_) => {
             let message = format!("Index {} is in use and cannot be purged", index.get());
@@ -216,7 +213,7 @@ pub(super) fn purge(state: &ShardState, reader: &dyn Reader, index: IndexId) -> 
     }
     let mut new = state.clone();
     Arc::make_mut(&mut new.indexes).retain(|kept| kept.spec.id != index);
-    Ok(with_state(state, new, batch, ShardReply::Purged { done: true }))
+    Ok(with_state(state, new, batch, ShardReply::Purged))
 }
 
 /// The batch that deletes a range.

@@ -118,13 +118,8 @@ pub enum ShardCommand {
         /// Keys of the documents to index. Documents that were deleted since are skipped.
         document_keys: Vec<Bytes>,
     },
-    /// Removes entries of an index that is being dropped, and the index itself after its last entry.
-    PurgeIndex {
-        /// The index.
-        index: IndexId,
-        /// The maximum number of entries to remove, in a cluster that cannot delete ranges.
-        limit: usize,
-    },
+    /// Removes an index that is being dropped, with its entries.
+    PurgeIndex(IndexId),
     /// Packs, expires or converts a time series.
     Series(Box<SeriesCommand>),
     /// Receives documents and retry records of a shard that this one replaces.
@@ -132,10 +127,7 @@ pub enum ShardCommand {
     /// Asks whether a statement was executed here, and prevents earlier attempts from being executed later.
     Probe(Probe),
     /// Removes change notes that are not needed any more.
-    PurgeNotes {
-        /// The maximum number of notes to remove, in a cluster that cannot delete ranges.
-        limit: usize,
-    },
+    PurgeNotes,
     /// Deletes all documents and index entries. The catalog must have replaced the shard.
     Vacate,
     /// Removes the oldest records of change logs.
@@ -367,7 +359,7 @@ pub struct WriteContext {
     pub moves_documents: bool,
     /// The node, if it evaluates outside of the shard's owner loop.
     pub apart_on: Option<NodeId>,
-    /// The version of the cluster, which limits what a document and its key may be.
+    /// The version of the cluster, which decides what the history records.
     pub cluster_version: ClusterVersion,
 }
 
@@ -416,11 +408,8 @@ pub enum ShardReply {
         /// The number of entries that were added.
         entries: u64,
     },
-    /// To `PurgeIndex`.
-    Purged {
-        /// Whether all entries and the index are removed.
-        done: bool,
-    },
+    /// To `PurgeIndex` and `PurgeNotes`.
+    Purged,
     /// To `Unpack`: the number of addresses that were processed, from the first on.
     Unpacked(usize),
     /// To the expiry of buckets: the number of measurements in those that were deleted.
@@ -429,11 +418,7 @@ pub enum ShardReply {
     Received(Source),
     /// To `Probe`.
     Probed(ProbeReply),
-    /// To `PurgeNotes`.
-    NotesPurged {
-        /// Whether all notes are removed.
-        done: bool,
-    },
+
     /// To `ForgetReplies`.
     RepliesForgotten {
         /// The key of the first page that was not read. `None` at the end.
@@ -567,7 +552,7 @@ fn evaluate(
         ShardCommand::Backfill { namespace, index, document_keys } => {
             configure::backfill(state, derived, reader, namespace, *index, document_keys)
         }
-        ShardCommand::PurgeIndex { index, .. } => configure::purge(state, reader, *index),
+        ShardCommand::PurgeIndex(index) => configure::purge(state, reader, *index),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),
         ShardCommand::ForgetReplies { until, from } => retry::forget_replies(reader, *until, from.clone()),
         ShardCommand::Series(command) => series::evaluate(state, cx, reader, command),
@@ -583,7 +568,7 @@ fn evaluate(
         }
         ShardCommand::Probe(probe) => probe::evaluate(state, records, cx, reader, probe),
         ShardCommand::Vacate => Ok(vacate::evaluate(state, derived.count)),
-        ShardCommand::PurgeNotes { .. } => notes::purge(state, reader),
+        ShardCommand::PurgeNotes => notes::purge(state, reader),
     }
 }
 

@@ -51,5 +51,5 @@ pub(super) fn purge(state: &ShardState, reader: &dyn Reader) -> Result<Evaluatio
         return Ok(Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message)));
     }
     let batch = delete_range(reader, encoding::notes_after(Timestamp::default()))?;
-    Ok(Evaluation::new(batch, Ok(ShardReply::NotesPurged { done: true })))
+    Ok(Evaluation::new(batch, Ok(ShardReply::Purged)))
 }

@@ -18,7 +18,7 @@ use super::statements::{Change, KeyWrite, filter, value};
 use crate::cluster::client::{Client, THINGS, Write, Written, encode, namespace};
 use crate::cluster::quiet::QUIET;
 use crate::cluster::transactions::Ended;
-use crate::history::NEVER;
+
 use crate::request::list_items;
 use crate::rpc::{CallFailure, call_router};
 
@@ -162,15 +162,13 @@ impl KeyClient<'_> {
             false => Write::Write(WriteCommand::new(namespace(THINGS), vec![statement])),
         };
         let invoked = self.client.now();
-        let (written, sent) = self.send(&command, &[write]).await;
+        let written = self.send(&command, &[write]).await;
         let mut facts = vec![write.fact(&written.reply, 0)?];
         if let Some(document) = &written.value {
             facts.insert(usize::from(return_new), Fact::Read(write.new_key(), list_items(document)));
         }
         self.note(key, invoked, facts);
-        if sent > 1 && written.reply.n == 0 {
-            self.note_abandoned(write, invoked);
-        }
+
         self.repeat_sometimes(&command, &written).await
     }
 
@@ -186,7 +184,7 @@ impl KeyClient<'_> {
         let command =
             Write::Write(WriteCommand { ordered, ..WriteCommand::new(namespace(THINGS), statements) });
         let invoked = self.client.now();
-        let (written, sent) = self.send(&command, &writes).await;
+        let written = self.send(&command, &writes).await;
         let (answered, mut failed) = (self.client.now(), Vec::new());
         for (at, write) in writes.iter().enumerate() {
             if ordered && !failed.is_empty() {
@@ -201,11 +199,11 @@ impl KeyClient<'_> {
         if written.reply.n + failed.len() as u64 != length {
             return Err(format!("{writes:?} were answered {written:?}"));
         }
-        failed.into_iter().filter(|_| sent > 1).for_each(|write| self.note_abandoned(write, invoked));
+
         self.repeat_sometimes(&command, &written).await
     }
 
-    async fn send(&mut self, command: &Write, writes: &[KeyWrite]) -> (Written, u64) {
+    async fn send(&mut self, command: &Write, writes: &[KeyWrite]) -> Written {
         self.client.txn += 1;
         let Client { world, number, txn, node, .. } = &self.client;
         world.trace(&format!("client {number} sends {txn} through {node}: {writes:?}"));
@@ -220,7 +218,7 @@ impl KeyClient<'_> {
         }
         world.pause(world.pick(&[0, 100, 1_500])).await;
         self.client.node = world.pick(&world.members());
-        let (again, _) = self.client.send(command).await;
+        let again = self.client.send(command).await;
         match again.repeats(first) {
             true => Ok(()),
             false => Err(format!("client {} was answered {first:?}, and then {again:?}", self.client.number)),
@@ -296,16 +294,6 @@ impl KeyClient<'_> {
     fn note(&self, key: Key, invoked: u64, facts: Vec<Fact>) {
         let operation = KeyOperation { invoked, answered: self.client.now(), follows: false, facts };
         self.records.add(&self.client.world, key, operation);
-    }
-
-    /// Before cluster version 16, a refusal is not final.
-    fn note_abandoned(&self, write: KeyWrite, invoked: u64) {
-        if crate::boot::older_versions(&self.client.world).is_none() {
-            return;
-        }
-        let operation =
-            KeyOperation { invoked, answered: NEVER, follows: false, facts: vec![write.effect()] };
-        self.records.add(&self.client.world, write.key, operation);
     }
 }
 

@@ -2,15 +2,8 @@
 //!
 //! Every write appends a stamp of its own to its document, so a write that is lost or applied twice has no explanation. The search is
 //! that of Wing and Gong ("Testing and verifying concurrent objects", 1993), with a cache of visited configurations.
-//!
-//! Only in a cluster that begins at an earlier version may an abandoned attempt succeed after its retry was refused.
 
 use std::collections::{BTreeMap, BTreeSet};
-
-use crate::history::NEVER;
-
-/// Most abandoned attempts whose stamps nobody has read that an explanation may use. The search is exponential in their number.
-const UNSEEN_MAX: usize = 2;
 
 pub(super) type Key = i32;
 /// Identifies a write.
@@ -41,7 +34,7 @@ pub(super) enum Fact {
 #[derive(Clone, Debug)]
 pub(super) struct KeyOperation {
     pub(super) invoked: u64,
-    /// [`NEVER`] for an abandoned attempt, which need not take effect.
+
     pub(super) answered: u64,
     /// Whether it takes effect after the operation before it in the list, as in an ordered command.
     pub(super) follows: bool,
@@ -99,10 +92,7 @@ pub(super) fn check(operations: &[KeyOperation]) -> Result<(), usize> {
     }
     let done = vec![false; operations.len()];
     let mut search = Search { operations, seen, done, visited: BTreeSet::new(), furthest: (0, 0) };
-    match (0..=UNSEEN_MAX).any(|unseen| search.explains(&State::new(), unseen)) {
-        true => Ok(()),
-        false => Err(search.furthest.1),
-    }
+    search.explains(&State::new()).then_some(()).ok_or(search.furthest.1)
 }
 
 struct Search<'a> {
@@ -110,29 +100,27 @@ struct Search<'a> {
     /// For each stamp that was read, the stamps of its document up to it. Other orders of these writes need not be tried.
     seen: BTreeMap<Stamp, &'a [Stamp]>,
     done: Vec<bool>,
-    visited: BTreeSet<(Vec<bool>, State, usize)>,
+    visited: BTreeSet<(Vec<bool>, State)>,
     /// The latest answer that an order has reached, and the position of its operation.
     furthest: (u64, usize),
 }
 
 impl Search<'_> {
-    /// Whether the remaining operations have an order, with at most `unseen` abandoned attempts whose stamps nobody has read.
-    fn explains(&mut self, state: &State, unseen: usize) -> bool {
+    /// Whether the remaining operations have an order.
+    fn explains(&mut self, state: &State) -> bool {
         let left = || self.operations.iter().enumerate().filter(|(at, _)| !self.done[*at]);
-        let due = left().map(|(at, operation)| (operation.answered, at)).min();
-        let Some(due) = due.filter(|(answered, _)| *answered != NEVER) else { return true };
+        let Some(due) = left().map(|(at, operation)| (operation.answered, at)).min() else { return true };
         let ready: Vec<_> = left()
             .filter(|(at, operation)| operation.invoked < due.0 && (!operation.follows || self.done[at - 1]))
             .collect();
         self.furthest = self.furthest.max(due);
-        if !self.visited.insert((self.done.clone(), self.without_unseen_order(state), unseen)) {
+        if !self.visited.insert((self.done.clone(), self.without_unseen_order(state))) {
             return false;
         }
         for (at, operation) in ready {
-            let Some(unseen) = unseen.checked_sub(usize::from(self.is_unseen(operation))) else { continue };
             let Some(next) = self.after(operation, state) else { continue };
             self.done[at] = true;
-            let is_explained = self.explains(&next, unseen);
+            let is_explained = self.explains(&next);
             self.done[at] = false;
             // An operation that changes nothing gains nothing from taking effect later.
             if is_explained || next == *state {
@@ -163,11 +151,6 @@ impl Search<'_> {
             stamps[read..].sort_unstable();
         }
         state
-    }
-
-    fn is_unseen(&self, operation: &KeyOperation) -> bool {
-        let mut appended = operation.facts.iter().filter_map(Fact::appended);
-        operation.answered == NEVER && !appended.any(|(_, stamp)| self.seen.contains_key(&stamp))
     }
 }
 
@@ -212,13 +195,6 @@ mod tests {
         for follows in [false, true] {
             let second = KeyOperation { follows, ..op(3, 4, &[Inserted(1, 3)]) };
             assert_eq!(has_order(op(3, 4, &[Updated(1, 2)]), second), !follows);
-        }
-    }
-
-    #[test]
-    fn an_abandoned_attempt_may_take_effect_or_not() {
-        for fact in [Absent(1), Read(1, vec![2]), Deleted(1)] {
-            assert!(has_order(op(3, NEVER, &[Inserted(1, 2)]), op(5, 6, &[fact])));
         }
     }
 }

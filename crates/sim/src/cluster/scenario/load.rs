@@ -27,12 +27,7 @@ const TIME_MAX: Duration = Duration::from_secs(240);
 pub(super) async fn new_nodes_get_shards_and_a_key_in_one_copy(fixture: &Fixture) -> Outcome {
     let world = &fixture.world;
     fixture.upgrade().await?;
-    // A cluster from before version 18 chooses no keys until it is told to.
-    let allowed = fixture.call(ROUTER, |router| async move {
-        let settings = BalancerSettings { automatic_keys: true, ..router.balancer_settings().await? };
-        router.change_balancer_settings(settings).await
-    });
-    allowed.await?;
+
     let orders = (0..DOCUMENTS).map(|id| insertion(&doc! { "_id": id, "user": id % USERS }));
     let load = WriteCommand::new(namespace(ORDERS), orders.collect());
     fixture.command(|router, cx| async move { router.write(&cx, load).await }).await?;

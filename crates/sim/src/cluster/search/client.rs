@@ -154,7 +154,7 @@ impl SearchClient<'_> {
 
     async fn write(&mut self, changes: &[Change]) {
         self.model.lock().send(changes);
-        let (written, _) = self.client.write(Write::Write(self.command(changes))).await;
+        let written = self.client.write(Write::Write(self.command(changes))).await;
         self.expect_all(&written.reply, changes);
         self.acknowledge(changes);
     }

@@ -33,7 +33,7 @@ pub struct Group {
     pub buckets: Option<Arc<Buckets>>,
     /// The other fields, in order.
     pub fields: Vec<GroupField>,
-    /// Whether a shard may send many groups in one row, which older routers cannot read.
+    /// Whether a shard may send many groups in one row.
     pub packs_states: bool,
 }
 

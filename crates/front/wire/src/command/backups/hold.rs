@@ -3,15 +3,13 @@
 use base::{Error, Result, Timestamp};
 use bson::{Bson, doc};
 use catalog::Hold;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 
-use crate::audit;
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::audit;
 use crate::command::rules;
-use crate::fields::{Accepts, Field, field, missing_field, required};
-use crate::metrics::LatencyKind;
+use crate::request::fields::{Accepts, Field, field, missing_field, required};
 
 /// Most bytes of an id, a location or a description of damage.
 const TEXT_BYTES_MAX: usize = 4_096;
@@ -36,7 +34,9 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::None,
     needs: Needs::Rule(rules::back_up),
     audit: Audit::When(is_audited),
-    ..Spec::asynchronous("psdbHold", "Tells the cluster how far a backup is. Specific to PSDB.", run)
+    ..Spec::asynchronous("psdbHold", "Tells the cluster how far a backup is. Specific to PSDB.", |call| {
+        Box::pin(run(call))
+    })
 };
 
 /// A backup that follows the cluster reports every few seconds. Its beginning is recorded by `psdbChanges`.
@@ -44,39 +44,36 @@ fn is_audited(call: &Call<'_>) -> bool {
     call.fields.bool("forget") == Some(true) || call.fields.bool("follows") != Some(true)
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let location = text(call, "location")?;
-        if call.fields.bool("forget") == Some(true) {
-            call.state.backend.forget_backups(&location).await?;
-            audit::describe(call, SPEC.name, doc! { "forget": location });
-            return Ok(Reply::new().ok());
-        }
-        let held = time(call, "held")?.ok_or_else(|| missing_field(SPEC.name, "held"))?;
-        let (restorable, follows) = (time(call, "restorable")?, call.fields.bool("follows") == Some(true));
-        let damage =
-            time(call, "damaged")?.map(|found| text(call, "damage").map(|what| (found, what))).transpose()?;
-        let verified_ms = match call.fields.value("verified").map(|value| value.to_bson()) {
-            None | Some(Bson::Null) => None,
-            Some(Bson::DateTime(date)) => Some(date.timestamp_millis()),
-            Some(_) => return Err(Error::type_mismatch("'verified' must be a date")),
-        };
-        let hold = Hold {
-            id: text(call, "id")?,
-            location,
-            held,
-            restorable,
-            renewed: held,
-            follows,
-            verified_ms,
-            damage,
-            is_encrypted: call.fields.bool("encrypted"),
-        };
-        let mut reply = Reply::new();
-        reply.i64("version", call.state.backend.hold(hold).await?);
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let location = text(call, "location")?;
+    if call.fields.bool("forget") == Some(true) {
+        call.state.backend.forget_backups(&location).await?;
+        audit::describe(call, SPEC.name, doc! { "forget": location });
+        return Ok(Reply::new().ok());
     }
-    .boxed()
+    let held = time(call, "held")?.ok_or_else(|| missing_field(SPEC.name, "held"))?;
+    let (restorable, follows) = (time(call, "restorable")?, call.fields.bool("follows") == Some(true));
+    let damage =
+        time(call, "damaged")?.map(|found| text(call, "damage").map(|what| (found, what))).transpose()?;
+    let verified_ms = match call.fields.value("verified").map(|value| value.to_bson()) {
+        None | Some(Bson::Null) => None,
+        Some(Bson::DateTime(date)) => Some(date.timestamp_millis()),
+        Some(_) => return Err(Error::type_mismatch("'verified' must be a date")),
+    };
+    let hold = Hold {
+        id: text(call, "id")?,
+        location,
+        held,
+        restorable,
+        renewed: held,
+        follows,
+        verified_ms,
+        damage,
+        is_encrypted: call.fields.bool("encrypted"),
+    };
+    let mut reply = Reply::new();
+    reply.i64("version", call.state.backend.hold(hold).await?);
+    Ok(reply.ok())
 }
 
 fn text(call: &Call<'_>, name: &str) -> Result<String> {

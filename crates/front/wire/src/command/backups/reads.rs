@@ -4,14 +4,14 @@ use base::{CollectionId, Error, Result};
 use document::Value;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 
-use crate::audit;
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::audit;
 use crate::command::reads::find::first_batch;
 use crate::command::rules;
-use crate::fields::{Accepts, field};
-use crate::metrics::LatencyKind;
+use crate::request::fields::{Accepts, field};
 
 pub(crate) const DEFINITIONS: Spec = Spec {
     fields: &[field("whole", Accepts::Bool)],
@@ -35,7 +35,7 @@ pub(crate) const SCAN: Spec = Spec {
     ..Spec::asynchronous(
         "psdbScan",
         "A snapshot of a collection's documents, for a backup. Specific to PSDB.",
-        scan,
+        |call| Box::pin(scan(call)),
     )
 };
 
@@ -65,28 +65,25 @@ fn definitions<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     .boxed()
 }
 
-fn scan<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let Some(Value::Int64(id)) = call.target.decode() else {
-            return Err(Error::type_mismatch("psdbScan needs the id of a collection, as a long"));
-        };
-        let id = CollectionId(id.cast_unsigned());
-        if call.state.audit_log().is_some()
-            && let Some(record) = call.state.backend.known_collections().iter().find(|record| record.id == id)
-        {
-            audit::describe(call, SCAN.name, bson::doc! { "ns": record.namespace.to_string() });
-        }
-        let id_of = |after: document::DocBuf| {
-            after
-                .as_raw()
-                .get("_id")
-                .map(|id| id.to_bson())
-                .ok_or_else(|| Error::bad_value("'after' needs an _id"))
-        };
-        let after = call.document("after").map(id_of).transpose()?;
-        call.state.backend.scan(&call.context, id, after).await.map(first_batch)
+async fn scan(call: &Call<'_>) -> Result<Reply> {
+    let Some(Value::Int64(id)) = call.target.decode() else {
+        return Err(Error::type_mismatch("psdbScan needs the id of a collection, as a long"));
+    };
+    let id = CollectionId(id.cast_unsigned());
+    if call.state.audit_log().is_some()
+        && let Some(record) = call.state.backend.known_collections().iter().find(|record| record.id == id)
+    {
+        audit::describe(call, SCAN.name, bson::doc! { "ns": record.namespace.to_string() });
     }
-    .boxed()
+    let id_of = |after: document::DocBuf| {
+        after
+            .as_raw()
+            .get("_id")
+            .map(|id| id.to_bson())
+            .ok_or_else(|| Error::bad_value("'after' needs an _id"))
+    };
+    let after = call.document("after").map(id_of).transpose()?;
+    call.state.backend.scan(&call.context, id, after).await.map(first_batch)
 }
 
 fn changes<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {

@@ -2,8 +2,6 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::full_namespace;
@@ -14,13 +12,12 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::FullNamespace(action("reshardCollection")),
     audit: Audit::Always,
-    ..Spec::asynchronous("abortReshardCollection", "Aborts a running `reshardCollection`.", run)
+    ..Spec::asynchronous("abortReshardCollection", "Aborts a running `reshardCollection`.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        call.state.backend.abort_reshard(&call.context, &full_namespace(call)?).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    call.state.backend.abort_reshard(&call.context, &full_namespace(call)?).await?;
+    Ok(Reply::new().ok())
 }

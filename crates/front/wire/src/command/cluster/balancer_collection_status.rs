@@ -3,8 +3,6 @@
 use access::action;
 use base::{Code, Error, Namespace, Result};
 use bson::Document;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::full_namespace;
@@ -15,25 +13,24 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::FullNamespace(action("enableSharding")),
     audit: Audit::Never,
-    ..Spec::asynchronous("balancerCollectionStatus", "Whether the balancer has any work to do.", run)
+    ..Spec::asynchronous("balancerCollectionStatus", "Whether the balancer has any work to do.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        sharded(call, &full_namespace(call)?).await?;
-        let settings = call.state.backend.balancer_settings().await?;
-        let proposals = call.state.backend.explain_balancer().await?;
-        let mut reply = Reply::new();
-        reply.count("chunkSize", settings.split_bytes >> 20);
-        // The balancer considers all collections together, so there is no result for a single one.
-        reply.bool("balancerCompliant", proposals.is_empty());
-        if let Some(first) = proposals.first() {
-            reply.str("firstComplianceViolation", "chunksImbalance");
-            reply.str("details", first);
-        }
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    sharded(call, &full_namespace(call)?).await?;
+    let settings = call.state.backend.balancer_settings().await?;
+    let proposals = call.state.backend.explain_balancer().await?;
+    let mut reply = Reply::new();
+    reply.count("chunkSize", settings.split_bytes >> 20);
+    // The balancer considers all collections together, so there is no result for a single one.
+    reply.bool("balancerCompliant", proposals.is_empty());
+    if let Some(first) = proposals.first() {
+        reply.str("firstComplianceViolation", "chunksImbalance");
+        reply.str("details", first);
     }
-    .boxed()
+    Ok(reply.ok())
 }
 
 /// The document of a collection in `config.collections`. Fails with `NamespaceNotSharded` (118).

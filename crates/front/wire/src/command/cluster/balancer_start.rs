@@ -1,8 +1,6 @@
 //! `balancerStart`: enables the balancer.
 
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
@@ -13,13 +11,10 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Rule(rules::change_balancer),
     audit: Audit::Always,
-    ..Spec::asynchronous("balancerStart", "Enables the balancer.", run)
+    ..Spec::asynchronous("balancerStart", "Enables the balancer.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        call.state.backend.set_balancer(true).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    call.state.backend.set_balancer(true).await?;
+    Ok(Reply::new().ok())
 }

@@ -1,8 +1,6 @@
 //! `balancerStatus`: whether the balancer is enabled.
 
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
@@ -13,18 +11,15 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Rule(rules::read_balancer),
     audit: Audit::Never,
-    ..Spec::asynchronous("balancerStatus", "Whether the balancer is enabled.", run)
+    ..Spec::asynchronous("balancerStatus", "Whether the balancer is enabled.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let settings = call.state.backend.balancer_settings().await?;
-        let mut reply = Reply::new();
-        reply.str("mode", if settings.enabled { "full" } else { "off" });
-        // The balancer does not work in rounds.
-        reply.bool("inBalancerRound", false);
-        reply.i64("numBalancerRounds", 0);
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let settings = call.state.backend.balancer_settings().await?;
+    let mut reply = Reply::new();
+    reply.str("mode", if settings.enabled { "full" } else { "off" });
+    // The balancer does not work in rounds.
+    reply.bool("inBalancerRound", false);
+    reply.i64("numBalancerRounds", 0);
+    Ok(reply.ok())
 }

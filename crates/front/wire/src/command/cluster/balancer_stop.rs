@@ -1,8 +1,6 @@
 //! `balancerStop`: disables the balancer. Lost replicas are still rebuilt, and nodes are still drained.
 
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
@@ -13,13 +11,10 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Rule(rules::change_balancer),
     audit: Audit::Always,
-    ..Spec::asynchronous("balancerStop", "Disables the balancer.", run)
+    ..Spec::asynchronous("balancerStop", "Disables the balancer.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        call.state.backend.set_balancer(false).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    call.state.backend.set_balancer(false).await?;
+    Ok(Reply::new().ok())
 }

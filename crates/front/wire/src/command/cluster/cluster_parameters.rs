@@ -9,13 +9,11 @@ use bson::{Bson, Document, Timestamp, doc};
 use catalog::settings::Parameter;
 use catalog::{SettingChange, Settings};
 use document::{ArrayRef, DocRef, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, Fields, field, wrong_type};
-use crate::settings::{DEFAULT_MAX_TIME_SETTING, default_max_time_ms};
+use crate::node::settings::{DEFAULT_MAX_TIME_SETTING, default_max_time_ms};
+use crate::request::fields::{Accepts, Field, Fields, field, wrong_type};
 
 pub(crate) const GET: Spec = Spec {
     any_fields: true,
@@ -31,7 +29,7 @@ pub(crate) const SET: Spec = Spec {
     writes: true,
     needs: Needs::Cluster(action("setClusterParameter")),
     audit: Audit::Always,
-    ..Spec::asynchronous("setClusterParameter", "Changes `defaultMaxTimeMS`.", set)
+    ..Spec::asynchronous("setClusterParameter", "Changes `defaultMaxTimeMS`.", |call| Box::pin(set(call)))
 };
 
 /// The time limit of reads that have none.
@@ -95,41 +93,39 @@ fn unknown(name: &str) -> Error {
     Error::new(Code::NO_SUCH_KEY, format!("Unknown server parameter: {name}{advice}"))
 }
 
-fn set<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let Some(Value::Document(parameters)) = call.target.decode() else {
-            let kind = call.target.decode().map_or(document::Kind(0), |value| value.kind());
-            return Err(wrong_type(call.spec.name, call.spec.name, kind, Accepts::Object));
-        };
-        let mut given = parameters.iter();
-        let (Some((name, value)), None) = (given.next(), given.next()) else {
-            let message = "setClusterParameter only supports setting exactly one parameter";
-            return Err(Error::new(Code::INVALID_OPTIONS, message));
-        };
-        let limit_ms = match (name, value) {
-            (DEFAULT_MAX_TIME, Value::Document(DocRef::Raw(value))) => {
-                const FIELDS: &[Field] = &[field("readOperations", Accepts::Integer)];
-                Fields::read(DEFAULT_MAX_TIME, FIELDS, value)?.integer("readOperations")?.unwrap_or(0)
-            }
-            (DEFAULT_MAX_TIME, other) => {
-                return Err(wrong_type(call.spec.name, name, other.kind(), Accepts::Object));
-            }
-            (name, _) if NAMES.contains(&name) => {
-                let message =
-                    format!("the cluster parameter {name} cannot be changed: images expire with their events, after changeLogRetentionSeconds");
-                return Err(Error::new(Code::NOT_IMPLEMENTED, message));
-            }
-            (name, _) => return Err(unknown(name)),
-        };
-        if !(0..=i64::from(i32::MAX)).contains(&limit_ms) {
-            let message = format!("readOperations must be between 0 and {}, not {limit_ms}", i32::MAX);
-            return Err(Error::bad_value(message));
+async fn set(call: &Call<'_>) -> Result<Reply> {
+    let Some(Value::Document(parameters)) = call.target.decode() else {
+        let kind = call.target.decode().map_or(document::Kind(0), |value| value.kind());
+        return Err(wrong_type(call.spec.name, call.spec.name, kind, Accepts::Object));
+    };
+    let mut given = parameters.iter();
+    let (Some((name, value)), None) = (given.next(), given.next()) else {
+        let message = "setClusterParameter only supports setting exactly one parameter";
+        return Err(Error::new(Code::INVALID_OPTIONS, message));
+    };
+    let limit_ms = match (name, value) {
+        (DEFAULT_MAX_TIME, Value::Document(DocRef::Raw(value))) => {
+            const FIELDS: &[Field] = &[field("readOperations", Accepts::Integer)];
+            Fields::read(DEFAULT_MAX_TIME, FIELDS, value)?.integer("readOperations")?.unwrap_or(0)
         }
-        let now = call.state.new_timestamp();
-        let time = Timestamp { time: now.seconds, increment: now.counter };
-        let value = doc! { "readOperations": limit_ms, "time": time };
-        call.state.change_settings(vec![SettingChange::set(DEFAULT_MAX_TIME_SETTING, value)?]).await?;
-        Ok(Reply::new().ok())
+        (DEFAULT_MAX_TIME, other) => {
+            return Err(wrong_type(call.spec.name, name, other.kind(), Accepts::Object));
+        }
+        (name, _) if NAMES.contains(&name) => {
+            let message = format!(
+                "the cluster parameter {name} cannot be changed: images expire with their events, after changeLogRetentionSeconds"
+            );
+            return Err(Error::new(Code::NOT_IMPLEMENTED, message));
+        }
+        (name, _) => return Err(unknown(name)),
+    };
+    if !(0..=i64::from(i32::MAX)).contains(&limit_ms) {
+        let message = format!("readOperations must be between 0 and {}, not {limit_ms}", i32::MAX);
+        return Err(Error::bad_value(message));
     }
-    .boxed()
+    let now = call.state.new_timestamp();
+    let time = Timestamp { time: now.seconds, increment: now.counter };
+    let value = doc! { "readOperations": limit_ms, "time": time };
+    call.state.change_settings(vec![SettingChange::set(DEFAULT_MAX_TIME_SETTING, value)?]).await?;
+    Ok(Reply::new().ok())
 }

@@ -10,9 +10,9 @@ use document::RawDoc;
 use protocol::reply::Reply;
 
 use crate::call::Call;
-use crate::fields::{Accepts, Field, Fields, field, ignored};
-use crate::settings::{DEFAULT_CONCERNS_SETTING, default_write_concern};
-use crate::write_concern::WriteConcern;
+use crate::node::settings::{DEFAULT_CONCERNS_SETTING, default_write_concern};
+use crate::request::fields::{Accepts, Field, Fields, field, ignored};
+use crate::request::write_concern::WriteConcern;
 
 /// The defaults that a client has set.
 #[derive(Clone, Debug, Default, PartialEq)]

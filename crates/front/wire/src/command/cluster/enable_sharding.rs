@@ -6,7 +6,7 @@ use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
-use crate::fields::{Accepts, Field, ignored};
+use crate::request::fields::{Accepts, Field, ignored};
 
 const FIELDS: &[Field] = &[ignored("primaryShard", Accepts::String, "collections are placed individually")];
 

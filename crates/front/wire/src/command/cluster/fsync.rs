@@ -5,7 +5,7 @@ use base::Result;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, Unless, ignored, refused};
+use crate::request::fields::{Accepts, Field, Unless, ignored, refused};
 
 const FIELDS: &[Field] = &[
     ignored("fsyncLockAcquisitionTimeoutMillis", Accepts::Integer, "only for `lock`"),

@@ -6,7 +6,7 @@ use protocol::reply::Reply;
 
 use super::default_concerns::DefaultConcerns;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("inMemory", Accepts::BoolOrNumber)];
 

@@ -11,9 +11,9 @@ use document::{DocRef, Value};
 use protocol::reply::Reply;
 
 use super::set_feature_compatibility_version::FEATURE_VERSION;
-use crate::authentication;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, Fields, field};
+use crate::checks::authentication;
+use crate::request::fields::{Accepts, Field, Fields, field};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,

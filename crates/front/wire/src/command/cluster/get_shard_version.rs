@@ -3,14 +3,12 @@
 use access::action;
 use base::Result;
 use bson::Bson;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::balancer_collection_status::sharded;
 use super::full_namespace::full_namespace;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, ignored};
+use crate::request::fields::{Accepts, Field, ignored};
 
 const FIELDS: &[Field] = &[ignored("fullMetadata", Accepts::BoolOrNumber, "config.chunks shows the shards")];
 
@@ -20,15 +18,14 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::FullNamespace(action("getShardVersion")),
     audit: Audit::Never,
-    ..Spec::asynchronous("getShardVersion", "The version of a collection's shard map.", run)
+    ..Spec::asynchronous("getShardVersion", "The version of a collection's shard map.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let collection = sharded(call, &full_namespace(call)?).await?;
-        let mut reply = Reply::new();
-        reply.value("version", collection.get("timestamp").unwrap_or(&Bson::Null));
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let collection = sharded(call, &full_namespace(call)?).await?;
+    let mut reply = Reply::new();
+    reply.value("version", collection.get("timestamp").unwrap_or(&Bson::Null));
+    Ok(reply.ok())
 }

@@ -4,8 +4,6 @@
 use access::action;
 use base::{Namespace, Result};
 use bson::{Bson, Document};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{FindCommand, ReadSpec};
 use router::config_database::CONFIG_DATABASE;
@@ -18,18 +16,14 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("listShards")),
     audit: Audit::Never,
-    ..Spec::asynchronous("listShards", "Lists the data nodes.", run)
+    ..Spec::asynchronous("listShards", "Lists the data nodes.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let shards: Vec<Bson> =
-            config_documents(call, "shards").await?.into_iter().map(Bson::Document).collect();
-        let mut reply = Reply::new();
-        reply.values("shards", &shards);
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let shards: Vec<Bson> = config_documents(call, "shards").await?.into_iter().map(Bson::Document).collect();
+    let mut reply = Reply::new();
+    reply.values("shards", &shards);
+    Ok(reply.ok())
 }
 
 /// All documents of a collection in `config`.

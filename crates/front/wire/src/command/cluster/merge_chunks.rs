@@ -2,14 +2,12 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ShardSelector;
 
 use super::full_namespace::{bounds, full_namespace};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, required};
+use crate::request::fields::{Accepts, Field, required};
 
 const FIELDS: &[Field] = &[required("bounds", Accepts::Array)];
 
@@ -20,16 +18,13 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::FullNamespace(action("splitChunk")),
     audit: Audit::Always,
-    ..Spec::asynchronous("mergeChunks", "Merges adjacent shards.", run)
+    ..Spec::asynchronous("mergeChunks", "Merges adjacent shards.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let namespace = full_namespace(call)?;
-        let (first, last) = bounds(call)?;
-        let (first, last) = (ShardSelector::Begin(first), ShardSelector::End(last));
-        call.state.backend.merge_shards(&call.context, &namespace, &first, &last).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let namespace = full_namespace(call)?;
+    let (first, last) = bounds(call)?;
+    let (first, last) = (ShardSelector::Begin(first), ShardSelector::End(last));
+    call.state.backend.merge_shards(&call.context, &namespace, &first, &last).await?;
+    Ok(Reply::new().ok())
 }

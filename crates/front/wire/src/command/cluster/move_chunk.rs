@@ -2,13 +2,11 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::{full_namespace, selector};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, ignored, required};
+use crate::request::fields::{Accepts, Field, field, ignored, required};
 
 const ALWAYS: &str = "a move always ends with the removal of the old replica";
 
@@ -32,19 +30,18 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::FullNamespace(action("moveChunk")),
     audit: Audit::Always,
-    ..Spec::asynchronous("moveChunk", "Moves the primary of a shard to another node.", run)
+    ..Spec::asynchronous("moveChunk", "Moves the primary of a shard to another node.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let started = call.state.clock.monotonic();
-        let (namespace, shard) = (full_namespace(call)?, selector(call, &["find"])?);
-        let to = call.fields.str("to").unwrap_or_default();
-        call.state.backend.move_shard(&call.context, &namespace, &shard, to).await?;
-        let mut reply = Reply::new();
-        let took = call.state.clock.monotonic().since(started);
-        reply.count("millis", u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let started = call.state.clock.monotonic();
+    let (namespace, shard) = (full_namespace(call)?, selector(call, &["find"])?);
+    let to = call.fields.str("to").unwrap_or_default();
+    call.state.backend.move_shard(&call.context, &namespace, &shard, to).await?;
+    let mut reply = Reply::new();
+    let took = call.state.clock.monotonic().since(started);
+    reply.count("millis", u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+    Ok(reply.ok())
 }

@@ -2,13 +2,11 @@
 //! `psdb balancer`.
 
 use base::{Error, Result};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::{audited, rules};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     field("automaticKeys", Accepts::Bool),
@@ -27,41 +25,38 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbBalancer",
         "Reads or changes the balancer's settings, and explains its next actions. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let backend = &call.state.backend;
-        let mut settings = backend.balancer_settings().await?;
-        let known = settings;
-        change(call, "splitBytes", &mut settings.split_bytes)?;
-        settings.has_own_split_bytes |= call.fields.non_negative("splitBytes")?.is_some();
-        change(call, "splitOperationsPerSecond", &mut settings.split_operations_per_s)?;
-        change_small(call, "movesPerNodeMax", &mut settings.moves_per_node_max)?;
-        change_small(call, "nodeDeadAfterSeconds", &mut settings.node_dead_after_s)?;
-        settings.automatic_keys = call.fields.bool("automaticKeys").unwrap_or(settings.automatic_keys);
-        if settings != known {
-            backend.change_balancer_settings(settings).await?;
-        }
-        let mut reply = Reply::new();
-        reply.bool("enabled", settings.enabled);
-        reply.count("splitBytes", settings.split_bytes);
-        reply.count("splitOperationsPerSecond", settings.split_operations_per_s);
-        reply.count("movesPerNodeMax", u64::from(settings.moves_per_node_max));
-        reply.count("nodeDeadAfterSeconds", u64::from(settings.node_dead_after_s));
-        reply.bool("automaticKeys", settings.automatic_keys);
-        if call.fields.bool("explain") == Some(true) {
-            reply.strings("keys", backend.explain_keys().iter().map(String::as_str));
-            reply.strings("proposals", backend.explain_balancer().await?.iter().map(String::as_str));
-        }
-        if let Some(outlook) = backend.balancer_outlook().await {
-            reply.value("outlook", &outlook.to_document().into());
-        }
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let backend = &call.state.backend;
+    let mut settings = backend.balancer_settings().await?;
+    let known = settings;
+    change(call, "splitBytes", &mut settings.split_bytes)?;
+    settings.has_own_split_bytes |= call.fields.non_negative("splitBytes")?.is_some();
+    change(call, "splitOperationsPerSecond", &mut settings.split_operations_per_s)?;
+    change_small(call, "movesPerNodeMax", &mut settings.moves_per_node_max)?;
+    change_small(call, "nodeDeadAfterSeconds", &mut settings.node_dead_after_s)?;
+    settings.automatic_keys = call.fields.bool("automaticKeys").unwrap_or(settings.automatic_keys);
+    if settings != known {
+        backend.change_balancer_settings(settings).await?;
     }
-    .boxed()
+    let mut reply = Reply::new();
+    reply.bool("enabled", settings.enabled);
+    reply.count("splitBytes", settings.split_bytes);
+    reply.count("splitOperationsPerSecond", settings.split_operations_per_s);
+    reply.count("movesPerNodeMax", u64::from(settings.moves_per_node_max));
+    reply.count("nodeDeadAfterSeconds", u64::from(settings.node_dead_after_s));
+    reply.bool("automaticKeys", settings.automatic_keys);
+    if call.fields.bool("explain") == Some(true) {
+        reply.strings("keys", backend.explain_keys().iter().map(String::as_str));
+        reply.strings("proposals", backend.explain_balancer().await?.iter().map(String::as_str));
+    }
+    if let Some(outlook) = backend.balancer_outlook().await {
+        reply.value("outlook", &outlook.to_document().into());
+    }
+    Ok(reply.ok())
 }
 
 fn change_small(call: &Call<'_>, name: &str, setting: &mut u32) -> Result<()> {

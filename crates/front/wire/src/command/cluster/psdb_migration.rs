@@ -6,13 +6,11 @@ use base::{Error, Namespace, Result};
 use bson::doc;
 use catalog::MigratedNames;
 use document::ArrayRef;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::audit;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, required};
+use crate::checks::audit;
+use crate::request::fields::{Accepts, Field, required};
 
 const FIELDS: &[Field] = &[required("collections", Accepts::Array)];
 
@@ -25,25 +23,21 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbMigration",
         "Names the collections that only a migration may write to. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (given, mut names) =
-            (call.fields.value("collections").and_then(|names| names.as_array()), BTreeSet::new());
-        for name in given.into_iter().flat_map(ArrayRef::iter) {
-            let name =
-                name.as_str().ok_or_else(|| Error::type_mismatch("'collections' must have strings"))?;
-            if Namespace::parse(name)?.database == "admin" {
-                return Err(Error::bad_value(format!("{name}: no migration fills the database admin")));
-            }
-            names.insert(name);
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (given, mut names) =
+        (call.fields.value("collections").and_then(|names| names.as_array()), BTreeSet::new());
+    for name in given.into_iter().flat_map(ArrayRef::iter) {
+        let name = name.as_str().ok_or_else(|| Error::type_mismatch("'collections' must have strings"))?;
+        if Namespace::parse(name)?.database == "admin" {
+            return Err(Error::bad_value(format!("{name}: no migration fills the database admin")));
         }
-        call.state.change_settings(MigratedNames::replacement(&names)?).await?;
-        audit::describe(call, SPEC.name, doc! { "collections": names.len() as i64 });
-        Ok(Reply::new().ok())
+        names.insert(name);
     }
-    .boxed()
+    call.state.change_settings(MigratedNames::replacement(&names)?).await?;
+    audit::describe(call, SPEC.name, doc! { "collections": names.len() as i64 });
+    Ok(Reply::new().ok())
 }

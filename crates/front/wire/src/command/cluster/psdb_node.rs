@@ -3,15 +3,13 @@
 use base::{Code, Error, Result};
 use catalog::{LostWrites, NodeState};
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::Shrink;
 
 use super::invitation;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::{audited, rules};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 /// The actions, and their [`OPTIONS`]. The value of an action is the name of a node, except that
 /// `invite` has the number of nodes that may join, and `drain` may have several names, as may `remove` in a dry run.
@@ -41,56 +39,57 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Rule(rules::psdb_node),
     audit: Audit::When(audited::has_setting),
-    ..Spec::asynchronous("psdbNode", "Invites, drains or removes a node. Specific to PSDB.", run)
+    ..Spec::asynchronous("psdbNode", "Invites, drains or removes a node. Specific to PSDB.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let is_given = |name: &&str| call.fields.value(name).is_some();
-        let is_action = |name: &&str| *name != "dryRun" && OPTIONS.iter().all(|(option, _)| option != name);
-        let wanted = FIELDS.iter().map(|field| field.name).filter(is_action).filter(is_given);
-        let wanted: Vec<&str> = wanted.collect();
-        let [action] = wanted.as_slice() else {
-            let message = "psdbNode requires exactly one of: drain, cancelDrain, remove, progress, invite, authorities, \
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let is_given = |name: &&str| call.fields.value(name).is_some();
+    let is_action = |name: &&str| *name != "dryRun" && OPTIONS.iter().all(|(option, _)| option != name);
+    let wanted = FIELDS.iter().map(|field| field.name).filter(is_action).filter(is_given);
+    let wanted: Vec<&str> = wanted.collect();
+    let [action] = wanted.as_slice() else {
+        let message = "psdbNode requires exactly one of: drain, cancelDrain, remove, progress, invite, authorities, \
                            replaceAuthority, keepAddress, dismissLoss";
-            return Err(Error::new(Code::INVALID_OPTIONS, message));
-        };
-        if let Some((option, of)) = OPTIONS.iter().find(|(option, of)| is_given(option) && of != action) {
-            return Err(Error::new(Code::INVALID_OPTIONS, format!("psdbNode: {option} is only for '{of}'")));
-        }
-        let node = call.fields.str(action).unwrap_or_default();
-        let backend = &call.state.backend;
-        let listed = listed_names(call, action)?;
-        if call.fields.bool("dryRun") == Some(true) {
-            let names = listed.unwrap_or_else(|| vec![node.to_owned()]);
-            return match *action {
-                "drain" => preview(call, Shrink::Drain(names)).await,
-                "remove" => preview(call, Shrink::Remove(names)).await,
-                _ => Err(Error::new(Code::INVALID_OPTIONS, "psdbNode: dryRun is only for 'drain' and 'remove'")),
-            };
-        }
-        match *action {
-            "drain" if listed.is_some() => {
-                backend.drain_nodes(&listed.unwrap_or_default()).await?;
-                return Ok(Reply::new().ok());
-            }
-            "drain" => backend.drain_nodes(&[node.to_owned()]).await?,
-            "remove" if listed.is_some() => return Err(Error::bad_value("psdbNode: remove takes one node at a time")),
-            "cancelDrain" => backend.cancel_drain(node).await?,
-            "remove" => {
-                backend.remove_node(&call.context, node, call.fields.bool("keepQuorums") == Some(true)).await?;
-                return Ok(Reply::new().ok());
-            }
-            "keepAddress" => return keep_address(call),
-            "dismissLoss" => return dismiss_loss(call, node).await,
-            "invite" => return invitation::invite(call).await,
-            "authorities" => return invitation::authorities(call).await,
-            "replaceAuthority" => return invitation::replace_authority(call).await,
-            _ => {}
-        }
-        progress(call, node).await
+        return Err(Error::new(Code::INVALID_OPTIONS, message));
+    };
+    if let Some((option, of)) = OPTIONS.iter().find(|(option, of)| is_given(option) && of != action) {
+        return Err(Error::new(Code::INVALID_OPTIONS, format!("psdbNode: {option} is only for '{of}'")));
     }
-    .boxed()
+    let node = call.fields.str(action).unwrap_or_default();
+    let backend = &call.state.backend;
+    let listed = listed_names(call, action)?;
+    if call.fields.bool("dryRun") == Some(true) {
+        let names = listed.unwrap_or_else(|| vec![node.to_owned()]);
+        return match *action {
+            "drain" => preview(call, Shrink::Drain(names)).await,
+            "remove" => preview(call, Shrink::Remove(names)).await,
+            _ => Err(Error::new(Code::INVALID_OPTIONS, "psdbNode: dryRun is only for 'drain' and 'remove'")),
+        };
+    }
+    match *action {
+        "drain" if listed.is_some() => {
+            backend.drain_nodes(&listed.unwrap_or_default()).await?;
+            return Ok(Reply::new().ok());
+        }
+        "drain" => backend.drain_nodes(&[node.to_owned()]).await?,
+        "remove" if listed.is_some() => {
+            return Err(Error::bad_value("psdbNode: remove takes one node at a time"));
+        }
+        "cancelDrain" => backend.cancel_drain(node).await?,
+        "remove" => {
+            backend.remove_node(&call.context, node, call.fields.bool("keepQuorums") == Some(true)).await?;
+            return Ok(Reply::new().ok());
+        }
+        "keepAddress" => return keep_address(call),
+        "dismissLoss" => return dismiss_loss(call, node).await,
+        "invite" => return invitation::invite(call).await,
+        "authorities" => return invitation::authorities(call).await,
+        "replaceAuthority" => return invitation::replace_authority(call).await,
+        _ => {}
+    }
+    progress(call, node).await
 }
 
 /// Lets this node serve clients although other clusters list its address.

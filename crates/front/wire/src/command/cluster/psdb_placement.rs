@@ -5,14 +5,12 @@ use base::{Code, Error, Result};
 use catalog::locality::Domain;
 use catalog::policy::Policy;
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::PlacementRequest;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::{audited, rules};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     field("dryRun", Accepts::Bool),
@@ -30,22 +28,19 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbPlacement",
         "Reads or changes the regions of a database's data. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let request = PlacementRequest {
-            database: database(call)?,
-            policy: policy(call)?,
-            is_dry_run: call.fields.bool("dryRun").unwrap_or(false),
-        };
-        let mut reply = Reply::new();
-        reply.fields(&call.state.backend.placement(request).await?);
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let request = PlacementRequest {
+        database: database(call)?,
+        policy: policy(call)?,
+        is_dry_run: call.fields.bool("dryRun").unwrap_or(false),
+    };
+    let mut reply = Reply::new();
+    reply.fields(&call.state.backend.placement(request).await?);
+    Ok(reply.ok())
 }
 
 fn database(call: &Call<'_>) -> Result<Option<String>> {

@@ -2,14 +2,12 @@
 
 use access::action;
 use base::{Code, Error, Result};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::{KeyRequest, ShardCount};
 
 use super::full_namespace::full_namespace;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     field("automaticKey", Accepts::Bool),
@@ -29,49 +27,44 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbReshard",
         "Pauses or resumes a reshard, or sets the number of shards or the placement key. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (backend, cx, wanted) =
-            (&call.state.backend, &call.context, |name| call.fields.bool(name) == Some(true));
-        let (path, shards) = (call.fields.str("placementKey"), call.fields.non_negative("shards")?);
-        let actions =
-            [wanted("pause"), wanted("resume"), wanted("automaticKey"), path.is_some(), shards.is_some()];
-        if actions.into_iter().filter(|is_wanted| *is_wanted).count() != 1 {
-            let message =
-                "psdbReshard requires exactly one of: pause, resume, shards, placementKey, automaticKey";
-            return Err(Error::new(Code::INVALID_OPTIONS, message));
-        }
-        let (expected_bytes, least) =
-            (call.fields.non_negative("expectedBytes")?, call.fields.non_negative("shardsMin")?);
-        if shards.is_none() && expected_bytes.or(least).is_some() {
-            return Err(Error::new(
-                Code::INVALID_OPTIONS,
-                "expectedBytes and shardsMin of psdbReshard require shards",
-            ));
-        }
-        let namespace = full_namespace(call)?;
-        if let Some(shards) = shards {
-            let narrow = |count| u32::try_from(count).unwrap_or(u32::MAX);
-            let count = ShardCount { shards: narrow(shards), expected_bytes, shards_min: least.map(narrow) };
-            backend.set_shard_count(cx, &namespace, count).await?;
-        } else if let Some(path) = path {
-            let (path, reason) = (Some(path.to_owned()), "an administrator has chosen that".to_owned());
-            backend
-                .choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: true, judged: None })
-                .await?;
-        } else if wanted("automaticKey") {
-            let reason = "an administrator has left the choice to PSDB".to_owned();
-            backend
-                .choose_key(cx, KeyRequest { namespace, path: None, reason, is_pinned: false, judged: None })
-                .await?;
-        } else {
-            backend.pause_reshard(cx, &namespace, wanted("pause")).await?;
-        }
-        Ok(Reply::new().ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (backend, cx, wanted) =
+        (&call.state.backend, &call.context, |name| call.fields.bool(name) == Some(true));
+    let (path, shards) = (call.fields.str("placementKey"), call.fields.non_negative("shards")?);
+    let actions =
+        [wanted("pause"), wanted("resume"), wanted("automaticKey"), path.is_some(), shards.is_some()];
+    if actions.into_iter().filter(|is_wanted| *is_wanted).count() != 1 {
+        let message =
+            "psdbReshard requires exactly one of: pause, resume, shards, placementKey, automaticKey";
+        return Err(Error::new(Code::INVALID_OPTIONS, message));
     }
-    .boxed()
+    let (expected_bytes, least) =
+        (call.fields.non_negative("expectedBytes")?, call.fields.non_negative("shardsMin")?);
+    if shards.is_none() && expected_bytes.or(least).is_some() {
+        return Err(Error::new(
+            Code::INVALID_OPTIONS,
+            "expectedBytes and shardsMin of psdbReshard require shards",
+        ));
+    }
+    let namespace = full_namespace(call)?;
+    if let Some(shards) = shards {
+        let narrow = |count| u32::try_from(count).unwrap_or(u32::MAX);
+        let count = ShardCount { shards: narrow(shards), expected_bytes, shards_min: least.map(narrow) };
+        backend.set_shard_count(cx, &namespace, count).await?;
+    } else if let Some(path) = path {
+        let (path, reason) = (Some(path.to_owned()), "an administrator has chosen that".to_owned());
+        backend.choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: true, judged: None }).await?;
+    } else if wanted("automaticKey") {
+        let reason = "an administrator has left the choice to PSDB".to_owned();
+        backend
+            .choose_key(cx, KeyRequest { namespace, path: None, reason, is_pinned: false, judged: None })
+            .await?;
+    } else {
+        backend.pause_reshard(cx, &namespace, wanted("pause")).await?;
+    }
+    Ok(Reply::new().ok())
 }

@@ -2,12 +2,10 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::metrics::LatencyKind;
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
@@ -18,10 +16,10 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbScrub",
         "Checks the files of all nodes, compares their replicas, and waits for the result. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move { Ok(Reply::from_document(&call.state.backend.scrub(&call.context).await?).ok()) }.boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    Ok(Reply::from_document(&call.state.backend.scrub(&call.context).await?).ok())
 }

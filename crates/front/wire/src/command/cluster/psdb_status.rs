@@ -2,8 +2,6 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
@@ -15,10 +13,10 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbStatus",
         "The nodes, shards and replicas of the cluster. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move { Ok(Reply::from_document(&call.state.backend.cluster_status().await).ok()) }.boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    Ok(Reply::from_document(&call.state.backend.cluster_status().await).ok())
 }

@@ -3,14 +3,12 @@
 use access::action;
 use base::Result;
 use bson::{Bson, Document, doc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::narrow;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::replica_set::ReplicaSet;
-use crate::summary::narrow;
+use crate::node::replica_set::ReplicaSet;
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("commitmentStatus", Accepts::Bool)];
 
@@ -20,33 +18,32 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("replSetGetConfig")),
     audit: Audit::Never,
-    ..Spec::asynchronous("replSetGetConfig", "The nodes of the cluster as a replica set.", run)
+    ..Spec::asynchronous("replSetGetConfig", "The nodes of the cluster as a replica set.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let status = call.state.backend.cluster_status().await;
-        let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
-        let set = call.state.monitored_set();
-        let members = nodes.iter().filter_map(Bson::as_document).map(|node| member(node, &set));
-        let members: Vec<Document> = members.collect();
-        let config = doc! {
-            "_id": &set.name,
-            "version": 1,
-            "term": narrow(set.term()),
-            "members": members,
-            "protocolVersion": 1_i64,
-            "writeConcernMajorityJournalDefault": true,
-            "settings": { "chainingAllowed": false, "heartbeatIntervalMillis": 2000, "getLastErrorModes": {} },
-        };
-        let mut reply = Reply::new();
-        reply.value("config", &Bson::Document(config));
-        if call.fields.bool("commitmentStatus") == Some(true) {
-            reply.bool("commitmentStatus", true);
-        }
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let status = call.state.backend.cluster_status().await;
+    let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
+    let set = call.state.monitored_set();
+    let members = nodes.iter().filter_map(Bson::as_document).map(|node| member(node, &set));
+    let members: Vec<Document> = members.collect();
+    let config = doc! {
+        "_id": &set.name,
+        "version": 1,
+        "term": narrow(set.term()),
+        "members": members,
+        "protocolVersion": 1_i64,
+        "writeConcernMajorityJournalDefault": true,
+        "settings": { "chainingAllowed": false, "heartbeatIntervalMillis": 2000, "getLastErrorModes": {} },
+    };
+    let mut reply = Reply::new();
+    reply.value("config", &Bson::Document(config));
+    if call.fields.bool("commitmentStatus") == Some(true) {
+        reply.bool("commitmentStatus", true);
     }
-    .boxed()
+    Ok(reply.ok())
 }
 
 fn member(node: &Document, set: &ReplicaSet) -> Document {

@@ -7,14 +7,12 @@ use access::action;
 use base::id::CATALOG_SHARD;
 use base::{Code, Error, Result, Timestamp};
 use bson::{Bson, DateTime, Document, doc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::narrow;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, ignored};
-use crate::replica_set::ReplicaSet;
-use crate::summary::narrow;
+use crate::node::replica_set::ReplicaSet;
+use crate::request::fields::{Accepts, Field, ignored};
 
 const FIELDS: &[Field] =
     &[ignored("initialSync", Accepts::BoolOrNumber, "there is no initial sync; the catalog places replicas")];
@@ -25,7 +23,11 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("replSetGetStatus")),
     audit: Audit::Never,
-    ..Spec::asynchronous("replSetGetStatus", "The nodes of the cluster as members of a replica set.", run)
+    ..Spec::asynchronous(
+        "replSetGetStatus",
+        "The nodes of the cluster as members of a replica set.",
+        |call| Box::pin(run(call)),
+    )
 };
 
 /// MongoDB's numbers for the states of a member.
@@ -34,42 +36,39 @@ const SECONDARY: i32 = 2;
 const ARBITER: i32 = 7;
 const DOWN: i32 = 8;
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let set = call.state.monitored_set();
-        // Health checks initiate the set, and so name the address for clients, only after this error.
-        if call.state.is_mongod()
-            && call.state.is_replica_set()
-            && set.lacks_initiation(&call.state.backend.settings())
-        {
-            return Err(Error::new(Code::NOT_YET_INITIALIZED, "no replset config has been received"));
-        }
-        // Connectors open a change stream at this time. Asking the nodes advances their clocks past it, so later writes have later times.
-        let now = call.state.backend.operation_time();
-        let status = call.state.backend.cluster_status().await;
-        let date = DateTime::from_millis(call.state.clock.wall_ms());
-        let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
-        let members: Vec<Document> =
-            nodes.iter().filter_map(Bson::as_document).map(|node| member(node, &set, now, date)).collect();
-        let state = |member: &Document| member.get_i32("state").unwrap_or(DOWN);
-        let mine = members.iter().find(|member| member.contains_key("self")).map_or(DOWN, state);
-        let voters = i32::try_from(members.len()).unwrap_or(i32::MAX);
-        let document = doc! {
-            "set": &set.name,
-            "date": date,
-            "myState": mine,
-            "term": set.term(),
-            "syncSourceHost": "",
-            "syncSourceId": -1,
-            "majorityVoteCount": voters / 2 + 1,
-            "votingMembersCount": voters,
-            "writableVotingMembersCount": voters - i32::try_from(set.witnesses.len()).unwrap_or(0),
-            "optimes": optimes(&set, now),
-            "members": members,
-        };
-        Ok(Reply::from_document(&document).ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let set = call.state.monitored_set();
+    // Health checks initiate the set, and so name the address for clients, only after this error.
+    if call.state.is_mongod()
+        && call.state.is_replica_set()
+        && set.lacks_initiation(&call.state.backend.settings())
+    {
+        return Err(Error::new(Code::NOT_YET_INITIALIZED, "no replset config has been received"));
     }
-    .boxed()
+    // Connectors open a change stream at this time. Asking the nodes advances their clocks past it, so later writes have later times.
+    let now = call.state.backend.operation_time();
+    let status = call.state.backend.cluster_status().await;
+    let date = DateTime::from_millis(call.state.clock.wall_ms());
+    let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
+    let members: Vec<Document> =
+        nodes.iter().filter_map(Bson::as_document).map(|node| member(node, &set, now, date)).collect();
+    let state = |member: &Document| member.get_i32("state").unwrap_or(DOWN);
+    let mine = members.iter().find(|member| member.contains_key("self")).map_or(DOWN, state);
+    let voters = i32::try_from(members.len()).unwrap_or(i32::MAX);
+    let document = doc! {
+        "set": &set.name,
+        "date": date,
+        "myState": mine,
+        "term": set.term(),
+        "syncSourceHost": "",
+        "syncSourceId": -1,
+        "majorityVoteCount": voters / 2 + 1,
+        "votingMembersCount": voters,
+        "writableVotingMembersCount": voters - i32::try_from(set.witnesses.len()).unwrap_or(0),
+        "optimes": optimes(&set, now),
+        "members": members,
+    };
+    Ok(Reply::from_document(&document).ok())
 }
 
 fn optimes(set: &ReplicaSet, now: Timestamp) -> Document {

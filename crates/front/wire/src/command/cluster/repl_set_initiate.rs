@@ -8,20 +8,22 @@ use std::collections::BTreeSet;
 use access::action;
 use base::{Code, Error, Result};
 use document::{DocRef, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, Fields, Unless, field, ignored, refused, required};
-use crate::replica_set::ReplicaSet;
+use crate::node::replica_set::ReplicaSet;
+use crate::request::fields::{Accepts, Field, Fields, Unless, field, ignored, refused, required};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     any_fields: true,
     needs: Needs::Cluster(action("replSetConfigure")),
     audit: Audit::Always,
-    ..Spec::asynchronous("replSetInitiate", "With `--replica-set`: checks a configuration of the set.", run)
+    ..Spec::asynchronous(
+        "replSetInitiate",
+        "With `--replica-set`: checks a configuration of the set.",
+        |call| Box::pin(run(call)),
+    )
 };
 
 const CHOSEN: &str = "the cluster chooses its primary and its voters";
@@ -53,30 +55,26 @@ const MEMBER: &[Field] = &[
 /// Longest `host:port`.
 const HOST_BYTES_MAX: usize = 253 + ":65535".len();
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let Some(set) = call.state.topology().set else {
-            let message =
-                "no such command: 'replSetInitiate'. To look like a replica set, start the node with --replica-set NAME";
-            return Err(Error::new(Code::COMMAND_NOT_FOUND, message));
-        };
-        if let Some(Value::Document(DocRef::Raw(config))) = call.target.decode()
-            && !DocRef::Raw(config).is_empty()
-        {
-            if call.state.is_mongod() && !set.lacks_initiation(&call.state.backend.settings()) {
-                return Err(Error::new(Code::ALREADY_INITIALIZED, "already initialized"));
-            }
-            configure(call, &set, config).await?;
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let Some(set) = call.state.topology().set else {
+        let message = "no such command: 'replSetInitiate'. To look like a replica set, start the node with --replica-set NAME";
+        return Err(Error::new(Code::COMMAND_NOT_FOUND, message));
+    };
+    if let Some(Value::Document(DocRef::Raw(config))) = call.target.decode()
+        && !DocRef::Raw(config).is_empty()
+    {
+        if call.state.is_mongod() && !set.lacks_initiation(&call.state.backend.settings()) {
+            return Err(Error::new(Code::ALREADY_INITIALIZED, "already initialized"));
         }
-        if call.state.is_mongod() && set.lacks_initiation(&call.state.backend.settings()) {
-            call.state.change_settings(vec![set.record_initiation()?]).await?;
-        }
-        let set = call.state.topology().set.unwrap_or(set);
-        let mut reply = Reply::new();
-        reply.str("me", set.hosts.get(&set.own).map_or("", String::as_str));
-        Ok(reply.ok())
+        configure(call, &set, config).await?;
     }
-    .boxed()
+    if call.state.is_mongod() && set.lacks_initiation(&call.state.backend.settings()) {
+        call.state.change_settings(vec![set.record_initiation()?]).await?;
+    }
+    let set = call.state.topology().set.unwrap_or(set);
+    let mut reply = Reply::new();
+    reply.str("me", set.hosts.get(&set.own).map_or("", String::as_str));
+    Ok(reply.ok())
 }
 
 /// Succeeds if the configuration describes the cluster, or only gives a single node another address.

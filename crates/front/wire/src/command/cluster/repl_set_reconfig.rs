@@ -3,13 +3,11 @@
 use access::action;
 use base::{Code, Error, Result};
 use document::{DocRef, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::repl_set_initiate::configure;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, ignored};
+use crate::request::fields::{Accepts, Field, ignored};
 
 const FIELDS: &[Field] = &[ignored("force", Accepts::BoolOrNumber, "the only member is a majority")];
 
@@ -18,21 +16,22 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("replSetConfigure")),
     audit: Audit::Always,
-    ..Spec::asynchronous("replSetReconfig", "With `psdb mongod --replSet`: sets the member's address.", run)
+    ..Spec::asynchronous(
+        "replSetReconfig",
+        "With `psdb mongod --replSet`: sets the member's address.",
+        |call| Box::pin(run(call)),
+    )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let Some(set) = call.state.topology().set.filter(|_| call.state.is_mongod()) else {
-            let message = "no such command: 'replSetReconfig'. PSDB does not support it: the catalog places replicas; \
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let Some(set) = call.state.topology().set.filter(|_| call.state.is_mongod()) else {
+        let message = "no such command: 'replSetReconfig'. PSDB does not support it: the catalog places replicas; \
                            use `psdb node` and `psdb shard`";
-            return Err(Error::new(Code::COMMAND_NOT_FOUND, message));
-        };
-        let Some(Value::Document(DocRef::Raw(config))) = call.target.decode() else {
-            return Err(Error::bad_value("replSetReconfig needs a configuration"));
-        };
-        configure(call, &set, config).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+        return Err(Error::new(Code::COMMAND_NOT_FOUND, message));
+    };
+    let Some(Value::Document(DocRef::Raw(config))) = call.target.decode() else {
+        return Err(Error::bad_value("replSetReconfig needs a configuration"));
+    };
+    configure(call, &set, config).await?;
+    Ok(Reply::new().ok())
 }

@@ -2,13 +2,11 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::shard_collection;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, COLLECTION_UUID, Field, SHARD_KEY_COLLATION, Unless, field, ignored, refused, required,
 };
 
@@ -42,15 +40,12 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "reshardCollection",
         "Changes the shard key or the number of shards of a collection.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let request = shard_collection::parse(call)?;
-        call.state.backend.reshard_collection(&call.context, request).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let request = shard_collection::parse(call)?;
+    call.state.backend.reshard_collection(&call.context, request).await?;
+    Ok(Reply::new().ok())
 }

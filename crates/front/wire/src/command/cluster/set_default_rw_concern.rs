@@ -3,14 +3,12 @@
 use access::action;
 use base::{Code, Error, Result};
 use document::{DocBuf, RawDoc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::default_concerns::{DefaultConcerns, parse_read_concern};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::write_concern::{Nodes, WriteConcern};
+use crate::request::fields::{Accepts, Field, field};
+use crate::request::write_concern::{Nodes, WriteConcern};
 
 const FIELDS: &[Field] =
     &[field("defaultReadConcern", Accepts::Object), field("defaultWriteConcern", Accepts::Object)];
@@ -21,34 +19,33 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Cluster(action("setDefaultRWConcern")),
     audit: Audit::Always,
-    ..Spec::asynchronous("setDefaultRWConcern", "Changes the default read and write concern.", run)
+    ..Spec::asynchronous("setDefaultRWConcern", "Changes the default read and write concern.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (read, write) = (call.document("defaultReadConcern"), call.document("defaultWriteConcern"));
-        if read.is_none() && write.is_none() {
-            let message =
-                "At least one of the \"defaultReadConcern\" or \"defaultWriteConcern\" fields must be present";
-            return Err(Error::bad_value(message));
-        }
-        let before = DefaultConcerns::read(&call.state.backend.settings());
-        let mut after = before.clone();
-        if let Some(read) = read {
-            after.read = parse_read_concern(read.as_raw())?;
-        }
-        if let Some(write) = write {
-            after.write = write_concern(call, &write, before.write.is_some())?;
-        }
-        if after != before {
-            let change = after.change(call)?;
-            call.state.change_settings(vec![change]).await?;
-        }
-        let mut reply = Reply::new();
-        after.show(call, &mut reply);
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (read, write) = (call.document("defaultReadConcern"), call.document("defaultWriteConcern"));
+    if read.is_none() && write.is_none() {
+        let message =
+            "At least one of the \"defaultReadConcern\" or \"defaultWriteConcern\" fields must be present";
+        return Err(Error::bad_value(message));
     }
-    .boxed()
+    let before = DefaultConcerns::read(&call.state.backend.settings());
+    let mut after = before.clone();
+    if let Some(read) = read {
+        after.read = parse_read_concern(read.as_raw())?;
+    }
+    if let Some(write) = write {
+        after.write = write_concern(call, &write, before.write.is_some())?;
+    }
+    if after != before {
+        let change = after.change(call)?;
+        call.state.change_settings(vec![change]).await?;
+    }
+    let mut reply = Reply::new();
+    after.show(call, &mut reply);
+    Ok(reply.ok())
 }
 
 /// Reads a default write concern. An empty one is only accepted as long as there is none.

@@ -6,7 +6,7 @@ use document::Value;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, ignored};
+use crate::request::fields::{Accepts, Field, field, ignored};
 
 const MISSING_CONFIRMATION: Code = Code(7_369_100);
 

@@ -6,14 +6,12 @@ use bson::Bson;
 use catalog::settings::{BACKGROUND_MIB_PER_SECOND, LOG_LEVEL, Parameter};
 use catalog::{CompressorName, SettingChange};
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
 
 use super::get_parameter::{Constant, LOG_COMPONENTS, constants, is_fixed, log_components};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{integral, saturating};
+use crate::request::fields::{integral, saturating};
 
 pub(crate) const SPEC: Spec = Spec {
     // The names of the fields are those of the parameters.
@@ -21,29 +19,28 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("setParameter")),
     audit: Audit::Always,
-    ..Spec::asynchronous("setParameter", "Changes server parameters, on all nodes.", run)
+    ..Spec::asynchronous("setParameter", "Changes server parameters, on all nodes.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let mut changes = Vec::new();
-        let mut first = None;
-        for (name, value) in call.body().iter().skip(1).filter(|(name, _)| !call.generic.declares(name)) {
-            let (previous, change) = assignment(call, name, &value)?;
-            changes.extend(change);
-            first.get_or_insert(previous);
-        }
-        let Some(previous) = first else {
-            return Err(Error::new(Code::INVALID_OPTIONS, "no option found to set: name a parameter"));
-        };
-        if !changes.is_empty() {
-            call.state.change_settings(changes).await?;
-        }
-        let mut reply = Reply::new();
-        reply.value("was", &previous);
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let mut changes = Vec::new();
+    let mut first = None;
+    for (name, value) in call.body().iter().skip(1).filter(|(name, _)| !call.generic.declares(name)) {
+        let (previous, change) = assignment(call, name, &value)?;
+        changes.extend(change);
+        first.get_or_insert(previous);
     }
-    .boxed()
+    let Some(previous) = first else {
+        return Err(Error::new(Code::INVALID_OPTIONS, "no option found to set: name a parameter"));
+    };
+    if !changes.is_empty() {
+        call.state.change_settings(changes).await?;
+    }
+    let mut reply = Reply::new();
+    reply.value("was", &previous);
+    Ok(reply.ok())
 }
 
 /// The current value of a parameter, and the change that gives it `value`, if it needs one.

@@ -5,15 +5,13 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document};
 use catalog::IndexSpec;
 use document::DocRef;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ShardRequest;
 use router::command::CreateIndexesCommand;
 
 use super::full_namespace::full_namespace;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, COLLECTION_UUID, Field, SHARD_KEY_COLLATION, Unless, field, ignored, refused, required,
 };
 
@@ -47,22 +45,21 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::FullNamespace(action("enableSharding")),
     audit: Audit::Always,
-    ..Spec::asynchronous("shardCollection", "Shards a collection by the hash of a shard key.", run)
+    ..Spec::asynchronous("shardCollection", "Shards a collection by the hash of a shard key.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let request = parse(call)?;
-        let namespace = request.namespace.clone();
-        if call.fields.bool("unique") == Some(true) {
-            make_unique(call, &namespace, &request.key).await?;
-        }
-        call.state.backend.shard_collection(&call.context, request).await?;
-        let mut reply = Reply::new();
-        reply.str("collectionsharded", &namespace.to_string());
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let request = parse(call)?;
+    let namespace = request.namespace.clone();
+    if call.fields.bool("unique") == Some(true) {
+        make_unique(call, &namespace, &request.key).await?;
     }
-    .boxed()
+    call.state.backend.shard_collection(&call.context, request).await?;
+    let mut reply = Reply::new();
+    reply.str("collectionsharded", &namespace.to_string());
+    Ok(reply.ok())
 }
 
 /// Reads the fields that this command shares with `reshardCollection`. Fails with `InvalidOptions` (72) if the number

@@ -6,8 +6,8 @@ use base::{Code, Error, Result};
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::facts::ProcessRequest;
-use crate::fields::{Accepts, Field, ignored};
+use crate::node::facts::ProcessRequest;
+use crate::request::fields::{Accepts, Field, ignored};
 
 const ALONE: &str = "there is no secondary to wait for";
 const FIELDS: &[Field] =

@@ -2,13 +2,11 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::{full_namespace, selector};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 /// The number of new shards.
 const PARTS: u32 = 2;
@@ -23,14 +21,11 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::FullNamespace(action("splitChunk")),
     audit: Audit::Always,
-    ..Spec::asynchronous("split", "Splits a shard in two halves.", run)
+    ..Spec::asynchronous("split", "Splits a shard in two halves.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (namespace, shard) = (full_namespace(call)?, selector(call, &["find", "middle"])?);
-        call.state.backend.split_shard(&call.context, &namespace, &shard, PARTS).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (namespace, shard) = (full_namespace(call)?, selector(call, &["find", "middle"])?);
+    call.state.backend.split_shard(&call.context, &namespace, &shard, PARTS).await?;
+    Ok(Reply::new().ok())
 }

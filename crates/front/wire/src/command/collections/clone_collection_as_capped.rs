@@ -3,8 +3,6 @@
 use base::{Code, Error, Namespace, Result};
 use catalog::CollectionOptions;
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{
     CollectionInfo, CreateCommand, FindCommand, GetMoreCommand, OperationContext, ReadSpec, WriteCommand,
@@ -14,7 +12,7 @@ use router::command::{
 use super::convert_to_capped::limits;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
-use crate::fields::{Accepts, Field, field, wrong_type};
+use crate::request::fields::{Accepts, Field, field, wrong_type};
 
 const FIELDS: &[Field] = &[field("size", Accepts::Any), field("toCollection", Accepts::Any)];
 
@@ -24,36 +22,34 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(rules::clone_collection),
     audit: Audit::Always,
-    ..Spec::asynchronous("cloneCollectionAsCapped", "Copies a collection into a new capped one.", run)
+    ..Spec::asynchronous("cloneCollectionAsCapped", "Copies a collection into a new capped one.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let from = name(call, SPEC.name, call.target.decode())?;
-        let to = name(call, "toCollection", call.fields.value("toCollection"))?;
-        let options = CollectionOptions { capped: Some(limits(call)?), ..CollectionOptions::default() };
-        let backend = &call.state.backend;
-        // Fails if the collection does not exist.
-        backend.list_indexes(&call.context, from.clone()).await?;
-        let collections = backend.list_collections(&call.context, call.database).await?;
-        let is_source = |collection: &&CollectionInfo| collection.name == from.collection;
-        if collections.iter().find(is_source).is_some_and(|source| source.options.time_series.is_some()) {
-            let message =
-                format!("{from} is a time series collection, which cannot be cloned as a capped one");
-            return Err(Error::new(Code::COMMAND_NOT_SUPPORTED_ON_VIEW, message));
-        }
-        if collections.iter().any(|collection| collection.name == to.collection) {
-            return Err(Error::new(Code::NAMESPACE_EXISTS, format!("Collection {to} already exists.")));
-        }
-        backend.create(&call.context, CreateCommand { namespace: to.clone(), options }).await?;
-        if let Err(error) = copy(call, from, &to).await {
-            // The operation may have been cancelled, which must not keep it from cleaning up.
-            backend.drop_collection(&OperationContext::default(), to).await?;
-            return Err(error);
-        }
-        Ok(Reply::new().ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let from = name(call, SPEC.name, call.target.decode())?;
+    let to = name(call, "toCollection", call.fields.value("toCollection"))?;
+    let options = CollectionOptions { capped: Some(limits(call)?), ..CollectionOptions::default() };
+    let backend = &call.state.backend;
+    // Fails if the collection does not exist.
+    backend.list_indexes(&call.context, from.clone()).await?;
+    let collections = backend.list_collections(&call.context, call.database).await?;
+    let is_source = |collection: &&CollectionInfo| collection.name == from.collection;
+    if collections.iter().find(is_source).is_some_and(|source| source.options.time_series.is_some()) {
+        let message = format!("{from} is a time series collection, which cannot be cloned as a capped one");
+        return Err(Error::new(Code::COMMAND_NOT_SUPPORTED_ON_VIEW, message));
     }
-    .boxed()
+    if collections.iter().any(|collection| collection.name == to.collection) {
+        return Err(Error::new(Code::NAMESPACE_EXISTS, format!("Collection {to} already exists.")));
+    }
+    backend.create(&call.context, CreateCommand { namespace: to.clone(), options }).await?;
+    if let Err(error) = copy(call, from, &to).await {
+        // The operation may have been cancelled, which must not keep it from cleaning up.
+        backend.drop_collection(&OperationContext::default(), to).await?;
+        return Err(error);
+    }
+    Ok(Reply::new().ok())
 }
 
 fn name(call: &Call<'_>, field: &str, value: Option<Value<'_>>) -> Result<Namespace> {

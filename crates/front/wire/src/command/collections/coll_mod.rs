@@ -5,8 +5,6 @@
 use base::{Code, Error, Result};
 use catalog::{CappedLimits, CollectionOptions, TimeSeries};
 use document::RawDoc;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::collection_options::change_log::LogFields;
@@ -15,9 +13,9 @@ use super::collection_options::{
 };
 use super::{coll_mod_index, view};
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::encrypted_fields;
 use crate::command::rules;
-use crate::encrypted_fields;
-use crate::fields::{Accepts, Field, TIME_SERIES, field};
+use crate::request::fields::{Accepts, Field, TIME_SERIES, field};
 
 const FIELDS: &[Field] = &[
     field("cappedMax", Accepts::Integer),
@@ -43,38 +41,39 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Rule(rules::change_view),
     audit: Audit::Always,
-    ..Spec::asynchronous("collMod", "Changes a view, or the options of a collection or of an index.", run)
+    ..Spec::asynchronous(
+        "collMod",
+        "Changes a view, or the options of a collection or of an index.",
+        |call| Box::pin(run(call)),
+    )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let of_view = ["pipeline", "viewOn"].into_iter().find(|name| call.fields.element(name).is_some());
-        if let Some(name) = of_view {
-            return change_view(call, name).await;
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let of_view = ["pipeline", "viewOn"].into_iter().find(|name| call.fields.element(name).is_some());
+    if let Some(name) = of_view {
+        return change_view(call, name).await;
+    }
+    let mut reply = Reply::new();
+    let index = coll_mod_index::parse(call)?;
+    let change = OptionsChange::read(call)?;
+    if let Some(command) = index {
+        let changed = coll_mod_index::run(call, command, &mut reply).await;
+        if matches!(&changed, Err(error) if error.code == Code::COMMAND_NOT_SUPPORTED_ON_VIEW) {
+            check_options_of_view(call)?;
         }
-        let mut reply = Reply::new();
-        let index = coll_mod_index::parse(call)?;
-        let change = OptionsChange::read(call)?;
-        if let Some(command) = index {
-            let changed = coll_mod_index::run(call, command, &mut reply).await;
-            if matches!(&changed, Err(error) if error.code == Code::COMMAND_NOT_SUPPORTED_ON_VIEW) {
-                check_options_of_view(call)?;
-            }
-            changed?;
-            if change.is_empty() {
-                return Ok(reply.ok());
-            }
-        }
-        let change = |options: &CollectionOptions| change.apply(options);
-        match call.state.backend.change_options(&call.context, &call.namespace()?, &change).await {
-            Err(error) if error.code == Code::COMMAND_NOT_SUPPORTED_ON_VIEW => {
-                check_options_of_view(call)?;
-                Ok(reply.ok())
-            }
-            changed => changed.map(|()| reply.ok()),
+        changed?;
+        if change.is_empty() {
+            return Ok(reply.ok());
         }
     }
-    .boxed()
+    let change = |options: &CollectionOptions| change.apply(options);
+    match call.state.backend.change_options(&call.context, &call.namespace()?, &change).await {
+        Err(error) if error.code == Code::COMMAND_NOT_SUPPORTED_ON_VIEW => {
+            check_options_of_view(call)?;
+            Ok(reply.ok())
+        }
+        changed => changed.map(|()| reply.ok()),
+    }
 }
 
 /// Changes a view. `name` is one of its options that the command has.

@@ -7,7 +7,7 @@ use router::command::{ChangeIndexCommand, IndexChange, IndexSelector};
 
 use crate::call::Call;
 use crate::command::indexes::selector::selector_of_key;
-use crate::fields::{Accepts, Field, Fields, field, saturating};
+use crate::request::fields::{Accepts, Field, Fields, field, saturating};
 
 /// The fields of `index`.
 pub(crate) const INDEX: &[Field] = &[

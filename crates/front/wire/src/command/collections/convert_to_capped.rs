@@ -3,13 +3,11 @@
 use access::action;
 use base::{Code, Error, Result};
 use catalog::CappedLimits;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::collection_options::{saturating, size_bytes};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("size", Accepts::Any)];
 
@@ -22,17 +20,14 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "convertToCapped",
         "Makes a collection a capped one. Only its index on _id remains.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (namespace, limits) = (call.namespace()?, limits(call)?);
-        call.state.backend.convert_to_capped(&call.context, namespace, limits).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (namespace, limits) = (call.namespace()?, limits(call)?);
+    call.state.backend.convert_to_capped(&call.context, namespace, limits).await?;
+    Ok(Reply::new().ok())
 }
 
 /// The limits of the new capped collection: `size` alone. Fails with `InvalidOptions` (72) if it is not a positive number, and with

@@ -3,8 +3,6 @@
 use base::{Code, Error, Result};
 use catalog::{CollectionOptions, IndexSpec, Validation};
 use document::Collation;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::CreateCommand;
 
@@ -14,10 +12,10 @@ use super::collection_options::{
 };
 use super::view;
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::encrypted_fields;
 use crate::command::indexes::create_indexes;
 use crate::command::rules;
-use crate::encrypted_fields;
-use crate::fields::{Accepts, COLLATION, Field, Unless, field, ignored, refused};
+use crate::request::fields::{Accepts, COLLATION, Field, Unless, field, ignored, refused};
 
 const CLUSTERED_VIEW: Code = Code(6_026_500);
 
@@ -58,34 +56,28 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(rules::create),
     transactional: true,
     audit: Audit::Always,
-    ..Spec::asynchronous("create", "Creates a collection or a view.", run)
+    ..Spec::asynchronous("create", "Creates a collection or a view.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        if let Some(view_on) = call.fields.str("viewOn") {
-            if call.is_in_transaction() {
-                let message = "Cannot create a view in a multi-document transaction.";
-                return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
-            }
-            check_options_of_view(call)?;
-            view::create(call, view_on).await?;
-            return Ok(Reply::new().ok());
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    if let Some(view_on) = call.fields.str("viewOn") {
+        if call.is_in_transaction() {
+            let message = "Cannot create a view in a multi-document transaction.";
+            return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
         }
-        if call.fields.element("pipeline").is_some() {
-            return Err(Error::new(
-                Code::INVALID_OPTIONS,
-                "'pipeline' requires 'viewOn' to also be specified",
-            ));
-        }
-        let options = options(call)?;
-        check_id_index(call, &options.collation)?;
-        let command = CreateCommand { namespace: call.namespace()?, options };
-        check_encrypted_fields(call, &command).await?;
-        call.state.backend.create(&call.context, command).await?;
-        Ok(Reply::new().ok())
+        check_options_of_view(call)?;
+        view::create(call, view_on).await?;
+        return Ok(Reply::new().ok());
     }
-    .boxed()
+    if call.fields.element("pipeline").is_some() {
+        return Err(Error::new(Code::INVALID_OPTIONS, "'pipeline' requires 'viewOn' to also be specified"));
+    }
+    let options = options(call)?;
+    check_id_index(call, &options.collation)?;
+    let command = CreateCommand { namespace: call.namespace()?, options };
+    check_encrypted_fields(call, &command).await?;
+    call.state.backend.create(&call.context, command).await?;
+    Ok(Reply::new().ok())
 }
 
 /// A restore, and a repetition for a collection that exists, bring no new schema.

@@ -3,13 +3,11 @@
 use access::action;
 use base::{Code, Result};
 use bson::doc;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::audit;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{COLLECTION_UUID, Field};
+use crate::checks::audit;
+use crate::request::fields::{COLLECTION_UUID, Field};
 
 const FIELDS: &[Field] = &[COLLECTION_UUID];
 
@@ -19,28 +17,25 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Collection(action("dropCollection")),
     audit: Audit::Always,
-    ..Spec::asynchronous("drop", "Drops a collection.", run)
+    ..Spec::asynchronous("drop", "Drops a collection.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let namespace = call.namespace()?;
-        let name = namespace.to_string();
-        let mut reply = Reply::new();
-        match call.state.backend.drop_collection(&call.context, namespace).await {
-            Ok(indexes) => {
-                audit::describe(call, "dropCollection", doc! { "ns": &name });
-                audit::log_drop(call.client, &format!("collection {name}"));
-                // Every collection has an index, and a view has none.
-                if indexes > 0 {
-                    reply.count("nIndexesWas", indexes as u64);
-                }
-                reply.str("ns", &name);
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let namespace = call.namespace()?;
+    let name = namespace.to_string();
+    let mut reply = Reply::new();
+    match call.state.backend.drop_collection(&call.context, namespace).await {
+        Ok(indexes) => {
+            audit::describe(call, "dropCollection", doc! { "ns": &name });
+            audit::log_drop(call.client, &format!("collection {name}"));
+            // Every collection has an index, and a view has none.
+            if indexes > 0 {
+                reply.count("nIndexesWas", indexes as u64);
             }
-            Err(error) if error.code == Code::NAMESPACE_NOT_FOUND => {}
-            Err(error) => return Err(error),
+            reply.str("ns", &name);
         }
-        Ok(reply.ok())
+        Err(error) if error.code == Code::NAMESPACE_NOT_FOUND => {}
+        Err(error) => return Err(error),
     }
-    .boxed()
+    Ok(reply.ok())
 }

@@ -5,15 +5,13 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Document, doc};
 use document::filter::Filter;
 use document::{DocRef, Variables};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::CollectionInfo;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::indexes::list_indexes::listed_rows;
 use crate::command::rules;
-use crate::fields::{Accepts, Field, field, ignored};
+use crate::request::fields::{Accepts, Field, field, ignored};
 
 const FIELDS: &[Field] = &[
     field("authorizedCollections", Accepts::Bool),
@@ -28,37 +26,36 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Rule(rules::list_collections),
     audit: Audit::Never,
-    ..Spec::asynchronous("listCollections", "Lists the collections of a database.", run)
+    ..Spec::asynchronous("listCollections", "Lists the collections of a database.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let batch_size = call.cursor_batch_size()?;
-        let filter = parse_filter(call)?;
-        let name_only = call.fields.bool("nameOnly").unwrap_or(false);
-        let mut collections = call.state.backend.list_collections(&call.context, call.database).await?;
-        if let Some(authority) = &call.authority
-            && call.fields.bool("authorizedCollections") == Some(true)
-        {
-            let may_see = |name: &str| {
-                let target = Securable::Collection(call.database, name);
-                authority.privileges.allow_any(target)
-            };
-            collections.retain(|collection| may_see(&collection.name));
-        }
-        let mut rows = Vec::with_capacity(collections.len());
-        for collection in &collections {
-            // The filter sees only the fields that the reply has.
-            let described = if name_only { names(collection) } else { collection.to_document() };
-            if matches(call, &filter, &described)? {
-                rows.push(described);
-            }
-        }
-        let namespace =
-            Namespace { database: call.database.to_owned(), collection: "$cmd.listCollections".to_owned() };
-        listed_rows(call, namespace, rows, batch_size).await
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let batch_size = call.cursor_batch_size()?;
+    let filter = parse_filter(call)?;
+    let name_only = call.fields.bool("nameOnly").unwrap_or(false);
+    let mut collections = call.state.backend.list_collections(&call.context, call.database).await?;
+    if let Some(authority) = &call.authority
+        && call.fields.bool("authorizedCollections") == Some(true)
+    {
+        let may_see = |name: &str| {
+            let target = Securable::Collection(call.database, name);
+            authority.privileges.allow_any(target)
+        };
+        collections.retain(|collection| may_see(&collection.name));
     }
-    .boxed()
+    let mut rows = Vec::with_capacity(collections.len());
+    for collection in &collections {
+        // The filter sees only the fields that the reply has.
+        let described = if name_only { names(collection) } else { collection.to_document() };
+        if matches(call, &filter, &described)? {
+            rows.push(described);
+        }
+    }
+    let namespace =
+        Namespace { database: call.database.to_owned(), collection: "$cmd.listCollections".to_owned() };
+    listed_rows(call, namespace, rows, batch_size).await
 }
 
 /// Parses the command's `filter`.

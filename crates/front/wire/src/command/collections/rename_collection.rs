@@ -5,15 +5,13 @@ use base::namespace::{RESTORE_PREFIX, check_database};
 use base::{Code, Error, Namespace, Result};
 use bson::doc;
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{RenameCommand, RenameTarget};
 
-use crate::audit;
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::audit;
 use crate::command::rules;
-use crate::fields::{Accepts, COLLECTION_UUID, Field, field, ignored, missing_field, required};
+use crate::request::fields::{Accepts, COLLECTION_UUID, Field, field, ignored, missing_field, required};
 
 const FIELDS: &[Field] = &[
     COLLECTION_UUID,
@@ -28,24 +26,20 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(rules::rename_collection),
     audit: Audit::Always,
-    ..Spec::asynchronous("renameCollection", "Gives a collection another name.", run)
+    ..Spec::asynchronous("renameCollection", "Gives a collection another name.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let command = parse(call)?;
-        let detail = doc! { "ns": command.from.to_string(), "to": command.to.to_string() };
-        let replaced = (command.target != RenameTarget::Keep).then(|| {
-            format!("collection {}, if it existed, and gave its name to {}", command.to, command.from)
-        });
-        call.state.backend.rename_collection(&call.context, command).await?;
-        if let Some(replaced) = replaced {
-            audit::log_drop(call.client, &replaced);
-        }
-        audit::describe(call, "renameCollection", detail);
-        Ok(Reply::new().ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let command = parse(call)?;
+    let detail = doc! { "ns": command.from.to_string(), "to": command.to.to_string() };
+    let replaced = (command.target != RenameTarget::Keep)
+        .then(|| format!("collection {}, if it existed, and gave its name to {}", command.to, command.from));
+    call.state.backend.rename_collection(&call.context, command).await?;
+    if let Some(replaced) = replaced {
+        audit::log_drop(call.client, &replaced);
     }
-    .boxed()
+    audit::describe(call, "renameCollection", detail);
+    Ok(Reply::new().ok())
 }
 
 fn parse(call: &Call<'_>) -> Result<RenameCommand> {
@@ -53,7 +47,12 @@ fn parse(call: &Call<'_>) -> Result<RenameCommand> {
         Some(Value::String(name)) => renamable(name)?,
         None | Some(Value::Null | Value::Undefined) => return Err(missing_field(SPEC.name, SPEC.name)),
         Some(other) => {
-            return Err(crate::fields::wrong_type(SPEC.name, SPEC.name, other.kind(), Accepts::String));
+            return Err(crate::request::fields::wrong_type(
+                SPEC.name,
+                SPEC.name,
+                other.kind(),
+                Accepts::String,
+            ));
         }
     };
     let to = call.fields.str("to").unwrap_or_default();

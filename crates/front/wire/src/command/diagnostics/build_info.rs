@@ -6,7 +6,7 @@ use document::script::Scripts;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::version::{MONGODB_VERSION, MONGODB_VERSION_ARRAY};
+use crate::node::version::{MONGODB_VERSION, MONGODB_VERSION_ARRAY};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,

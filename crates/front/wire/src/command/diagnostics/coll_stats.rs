@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 use access::action;
 use base::{Error, Result};
 use bson::{Bson, Document};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::{long, narrow};
 use protocol::reply::Reply;
 use router::command::CollectionStats;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::summary::{long, narrow};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("scale", Accepts::Integer)];
 
@@ -22,23 +20,22 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Collection(action("collStats")),
     audit: Audit::Never,
-    ..Spec::asynchronous("collStats", "The size of a collection and of its indexes.", run)
+    ..Spec::asynchronous("collStats", "The size of a collection and of its indexes.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let namespace = call.namespace()?;
-        let name = namespace.to_string();
-        let scale = scale(call)?;
-        let Some(nodes) = call.state.backend.statistics_by_node(&call.context, &namespace).await? else {
-            let stats = call.state.backend.collection_stats(&call.context, namespace).await?;
-            return Ok(reply(&name, &stats, scale, None));
-        };
-        let mut total = CollectionStats::default();
-        nodes.values().for_each(|part| total.add(part.clone()));
-        Ok(reply(&name, &total, scale, Some(&nodes)))
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let namespace = call.namespace()?;
+    let name = namespace.to_string();
+    let scale = scale(call)?;
+    let Some(nodes) = call.state.backend.statistics_by_node(&call.context, &namespace).await? else {
+        let stats = call.state.backend.collection_stats(&call.context, namespace).await?;
+        return Ok(reply(&name, &stats, scale, None));
+    };
+    let mut total = CollectionStats::default();
+    nodes.values().for_each(|part| total.add(part.clone()));
+    Ok(reply(&name, &total, scale, Some(&nodes)))
 }
 
 /// The unit of the sizes in the reply, in bytes.

@@ -5,7 +5,7 @@ use document::Value;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, required};
+use crate::request::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[field("data", Accepts::Object), required("mode", Accepts::StringOrObject)];
 

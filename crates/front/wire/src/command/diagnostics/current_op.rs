@@ -4,15 +4,12 @@ use base::Result;
 use bson::{Bson, Document};
 use document::filter::Filter;
 use document::{DocRef, Variables};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
 use router::{ClientOperations, ClientRequest};
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
-use crate::summary::effective_users;
 
 /// Fields that select operations. All others are conditions on the listed documents.
 const OPTIONS: &[&str] = &["$all", "$ownOps", "$truncateOps"];
@@ -22,29 +19,27 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Rule(rules::current_op),
     audit: Audit::Never,
-    ..Spec::asynchronous("currentOp", "The running operations of the clients of all nodes.", run)
+    ..Spec::asynchronous("currentOp", "The running operations of the clients of all nodes.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (filter, context) = (filter(call)?, call.eval_context());
-        let idle = call.body().get("$all").is_some_and(|flag| is_truthy(&flag));
-        let mut listed = call.state.backend.client_operations(None, ClientRequest::List { idle }).await?;
-        call.state.reveal_values(&call.context, &mut listed);
-        let own = own_operations(call).then(|| effective_users(call.client));
-        let mut matching = Vec::new();
-        for operation in listed {
-            let is_own =
-                |users: &Vec<Bson>| operation.get("effectiveUsers") == Some(&Bson::Array(users.clone()));
-            if own.as_ref().is_none_or(is_own) && filter.matches(DocRef::Tree(&operation), &context)? {
-                matching.push(Bson::Document(operation));
-            }
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (filter, context) = (filter(call)?, call.eval_context());
+    let idle = call.body().get("$all").is_some_and(|flag| is_truthy(&flag));
+    let mut listed = call.state.backend.client_operations(None, ClientRequest::List { idle }).await?;
+    call.state.reveal_values(&call.context, &mut listed);
+    let own = own_operations(call).then(|| call.client.shown_users());
+    let mut matching = Vec::new();
+    for operation in listed {
+        let is_own = |users: &Vec<Bson>| operation.get("effectiveUsers") == Some(&Bson::Array(users.clone()));
+        if own.as_ref().is_none_or(is_own) && filter.matches(DocRef::Tree(&operation), &context)? {
+            matching.push(Bson::Document(operation));
         }
-        let mut reply = Reply::new();
-        reply.values("inprog", &matching);
-        Ok(reply.ok())
     }
-    .boxed()
+    let mut reply = Reply::new();
+    reply.values("inprog", &matching);
+    Ok(reply.ok())
 }
 
 /// Whether only the operations of the client's own users are meant.

@@ -4,16 +4,14 @@ use access::action;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, doc};
 use document::DocBuf;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::long;
 use protocol::reply::Reply;
 use router::command::{AggregateCommand, ReadSpec};
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
 use crate::command::cluster::full_namespace::full_namespace;
-use crate::fields::{Accepts, Field, field, ignored};
-use crate::summary::long;
+use crate::request::fields::{Accepts, Field, field, ignored};
 
 const FIELDS: &[Field] = &[
     ignored("estimate", Accepts::BoolOrNumber, "the exact size is known"),
@@ -27,30 +25,27 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::FullNamespace(action("find")),
     audit: Audit::Data(audited::read_by_full_name),
-    ..Spec::asynchronous("dataSize", "The number and the size of documents.", run)
+    ..Spec::asynchronous("dataSize", "The number and the size of documents.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let started = call.state.clock.monotonic();
-        let namespace = full_namespace(call)?;
-        let (documents, bytes) = match (call.document("min"), call.document("max")) {
-            (None, None) => {
-                let stats = call.state.backend.collection_stats(&call.context, namespace).await?;
-                (stats.documents, stats.data_bytes)
-            }
-            (Some(min), Some(max)) => in_range(call, namespace, &min, &max).await?,
-            _ => return Err(Error::bad_value("dataSize needs either both 'min' and 'max' or none of them")),
-        };
-        let mut reply = Reply::new();
-        reply.bool("estimate", false);
-        reply.i64("size", long(bytes));
-        reply.i64("numObjects", long(documents));
-        let elapsed = call.state.clock.monotonic().since(started);
-        reply.i64("millis", i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let started = call.state.clock.monotonic();
+    let namespace = full_namespace(call)?;
+    let (documents, bytes) = match (call.document("min"), call.document("max")) {
+        (None, None) => {
+            let stats = call.state.backend.collection_stats(&call.context, namespace).await?;
+            (stats.documents, stats.data_bytes)
+        }
+        (Some(min), Some(max)) => in_range(call, namespace, &min, &max).await?,
+        _ => return Err(Error::bad_value("dataSize needs either both 'min' and 'max' or none of them")),
+    };
+    let mut reply = Reply::new();
+    reply.bool("estimate", false);
+    reply.i64("size", long(bytes));
+    reply.i64("numObjects", long(documents));
+    let elapsed = call.state.clock.monotonic().since(started);
+    reply.i64("millis", i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
+    Ok(reply.ok())
 }
 
 /// The number and the size of the documents whose keys are at least `min` and less than `max`.

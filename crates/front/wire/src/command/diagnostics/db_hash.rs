@@ -7,15 +7,13 @@ use access::action;
 use base::{Namespace, Result};
 use bson::{Binary, Bson, Document, spec::BinarySubtype};
 use document::DocBuf;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use md5::{Digest, Md5};
 use protocol::reply::Reply;
 use router::command::{CollectionInfo, FindCommand, GetMoreCommand, ReadSpec};
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("collections", Accepts::Any)];
 
@@ -25,37 +23,34 @@ pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Database(action("dbHash")),
     audit: Audit::Data(audited::read),
-    ..Spec::asynchronous("dbHash", "A hash of the documents of each collection.", run)
+    ..Spec::asynchronous("dbHash", "A hash of the documents of each collection.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let started = call.state.clock.monotonic();
-        let wanted = call.values("collections");
-        let mut collections = call.state.backend.list_collections(&call.context, call.database).await?;
-        // A view has no documents of its own.
-        collections.retain(|info| info.view.is_none());
-        collections.retain(|info| wanted.is_empty() || wanted.contains(&Bson::String(info.name.clone())));
-        collections.sort_by(|a, b| a.name.cmp(&b.name));
-        let (mut hashes, mut uuids, mut all) = (Document::new(), Document::new(), Md5::new());
-        for CollectionInfo { name, uuid, .. } in collections {
-            let hash = hash_of(call, Namespace::new(call.database, &name)?).await?;
-            all.update(&hash);
-            let uuid = Binary { subtype: BinarySubtype::Uuid, bytes: uuid.to_vec() };
-            hashes.insert(name.clone(), hash);
-            uuids.insert(name, uuid);
-        }
-        let mut reply = Reply::new();
-        reply.str("host", &call.state.facts.host_name());
-        reply.value("collections", &Bson::Document(hashes));
-        reply.values("capped", &[]);
-        reply.value("uuids", &Bson::Document(uuids));
-        reply.str("md5", &hex::encode(all.finalize()));
-        let elapsed = call.state.clock.monotonic().since(started);
-        reply.i32("timeMillis", i32::try_from(elapsed.as_millis()).unwrap_or(i32::MAX));
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let started = call.state.clock.monotonic();
+    let wanted = call.values("collections");
+    let mut collections = call.state.backend.list_collections(&call.context, call.database).await?;
+    // A view has no documents of its own.
+    collections.retain(|info| info.view.is_none());
+    collections.retain(|info| wanted.is_empty() || wanted.contains(&Bson::String(info.name.clone())));
+    collections.sort_by(|a, b| a.name.cmp(&b.name));
+    let (mut hashes, mut uuids, mut all) = (Document::new(), Document::new(), Md5::new());
+    for CollectionInfo { name, uuid, .. } in collections {
+        let hash = hash_of(call, Namespace::new(call.database, &name)?).await?;
+        all.update(&hash);
+        let uuid = Binary { subtype: BinarySubtype::Uuid, bytes: uuid.to_vec() };
+        hashes.insert(name.clone(), hash);
+        uuids.insert(name, uuid);
     }
-    .boxed()
+    let mut reply = Reply::new();
+    reply.str("host", &call.state.facts.host_name());
+    reply.value("collections", &Bson::Document(hashes));
+    reply.values("capped", &[]);
+    reply.value("uuids", &Bson::Document(uuids));
+    reply.str("md5", &hex::encode(all.finalize()));
+    let elapsed = call.state.clock.monotonic().since(started);
+    reply.i32("timeMillis", i32::try_from(elapsed.as_millis()).unwrap_or(i32::MAX));
+    Ok(reply.ok())
 }
 
 /// The hash of the documents of a collection.

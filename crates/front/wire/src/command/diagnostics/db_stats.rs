@@ -3,15 +3,13 @@
 use access::action;
 use base::{Namespace, Result};
 use bson::Bson;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::{long, narrow};
 use protocol::reply::Reply;
 
 use super::coll_stats::scale;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::is_gone;
-use crate::fields::{Accepts, Field, field, ignored};
-use crate::summary::{long, narrow};
+use crate::request::fields::{Accepts, Field, field, ignored};
 
 const FIELDS: &[Field] = &[
     ignored("freeStorage", Accepts::Integer, "the store does not report its free space"),
@@ -23,7 +21,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Database(action("dbStats")),
     audit: Audit::Never,
-    ..Spec::asynchronous("dbStats", "The size of a database.", run)
+    ..Spec::asynchronous("dbStats", "The size of a database.", |call| Box::pin(run(call)))
 };
 
 #[derive(Default)]
@@ -38,32 +36,29 @@ struct Totals {
     index_bytes: u64,
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let scale = scale(call)?;
-        let totals = totals(call).await?;
-        // These counts have 64 bits in the reply of a `mongod`, and 32 in the reply of a `mongos`.
-        let is_router = !call.state.is_mongod() && !call.state.is_replica_set();
-        let count = |number: u64| if is_router { narrow(long(number)) } else { Bson::Int64(long(number)) };
-        let mut reply = Reply::new();
-        reply.str("db", call.database);
-        reply.value("collections", &count(totals.collections));
-        reply.value("views", &count(totals.views));
-        reply.value("objects", &count(totals.documents));
-        reply.f64("avgObjSize", totals.data_bytes as f64 / totals.documents.max(1) as f64);
-        reply.f64("dataSize", (totals.data_bytes / scale) as f64);
-        reply.f64("storageSize", (totals.storage_bytes.saturating_sub(totals.index_bytes) / scale) as f64);
-        reply.value("indexes", &count(totals.indexes));
-        reply.f64("indexSize", (totals.index_bytes / scale) as f64);
-        reply.f64("totalSize", (totals.storage_bytes / scale) as f64);
-        reply.f64("psdbChangeLogSize", (totals.log_bytes / scale) as f64);
-        reply.value("scaleFactor", &count(scale));
-        let (used, total) = call.state.facts.disk();
-        reply.f64("fsUsedSize", (used / scale) as f64);
-        reply.f64("fsTotalSize", (total / scale) as f64);
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let scale = scale(call)?;
+    let totals = totals(call).await?;
+    // These counts have 64 bits in the reply of a `mongod`, and 32 in the reply of a `mongos`.
+    let is_router = !call.state.is_mongod() && !call.state.is_replica_set();
+    let count = |number: u64| if is_router { narrow(long(number)) } else { Bson::Int64(long(number)) };
+    let mut reply = Reply::new();
+    reply.str("db", call.database);
+    reply.value("collections", &count(totals.collections));
+    reply.value("views", &count(totals.views));
+    reply.value("objects", &count(totals.documents));
+    reply.f64("avgObjSize", totals.data_bytes as f64 / totals.documents.max(1) as f64);
+    reply.f64("dataSize", (totals.data_bytes / scale) as f64);
+    reply.f64("storageSize", (totals.storage_bytes.saturating_sub(totals.index_bytes) / scale) as f64);
+    reply.value("indexes", &count(totals.indexes));
+    reply.f64("indexSize", (totals.index_bytes / scale) as f64);
+    reply.f64("totalSize", (totals.storage_bytes / scale) as f64);
+    reply.f64("psdbChangeLogSize", (totals.log_bytes / scale) as f64);
+    reply.value("scaleFactor", &count(scale));
+    let (used, total) = call.state.facts.disk();
+    reply.f64("fsUsedSize", (used / scale) as f64);
+    reply.f64("fsTotalSize", (total / scale) as f64);
+    Ok(reply.ok())
 }
 
 async fn totals(call: &Call<'_>) -> Result<Totals> {

@@ -9,8 +9,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::facts::ProcessRequest;
-use crate::fields::{Accepts, missing_field, wrong_type};
+use crate::node::facts::ProcessRequest;
+use crate::request::fields::{Accepts, missing_field, wrong_type};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,

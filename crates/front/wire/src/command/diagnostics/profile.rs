@@ -3,15 +3,13 @@
 use access::{ActionSet, Authority, Securable, actions};
 use base::{Error, Result};
 use document::{DocRef, Kind, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::profiler::{Config, DatabaseConfig, OperationFilter};
 use protocol::reply::Reply;
 use router::config_database::PROFILE_COLLECTION;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
-use crate::fields::{Accepts, Field, field, integral, missing_field, wrong_type};
-use crate::profiler::{Config, DatabaseConfig, OperationFilter};
+use crate::request::fields::{Accepts, Field, field, integral, missing_field, wrong_type};
 
 const FIELDS: &[Field] = &[
     field("filter", Accepts::Any),
@@ -23,7 +21,9 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Rule(needs),
     audit: Audit::When(|call| audited::has_setting(call) || level(call) != Ok(-1)),
-    ..Spec::asynchronous("profile", "Changes or shows which operations `system.profile` contains.", run)
+    ..Spec::asynchronous("profile", "Changes or shows which operations `system.profile` contains.", |call| {
+        Box::pin(run(call))
+    })
 };
 
 const ENABLE: ActionSet = actions("enableProfiler");
@@ -37,40 +37,37 @@ fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
         || (only_shows && authority.allows(Securable::Collection(call.database, PROFILE_COLLECTION), FIND)))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let before = call.state.profiler.config_of(&call.state.backend.settings());
-        let own = before.database(call.database);
-        let reply = describe(&before, &own);
-        let mut after = call.state.profiler.config_of(&call.state.backend.settings());
-        let mut changed = own.clone();
-        // Like MongoDB, ignores other levels.
-        if let level @ 0..=2 = level(call)? {
-            changed.level = level;
-        }
-        if let Some(slow_ms) = call.fields.integer("slowms")? {
-            after.slow_ms = i32::try_from(slow_ms).map_err(|_| Error::bad_value("slowms is out of range"))?;
-        }
-        if let Some(rate) = call.fields.value("sampleRate").and_then(|rate| number(&rate)) {
-            if !(0.0..=1.0).contains(&rate) {
-                let message = format!("'sampleRate' must be between 0.0 and 1.0 inclusive, not {rate}");
-                return Err(Error::bad_value(message));
-            }
-            after.sample_rate = rate;
-        }
-        match call.fields.value("filter") {
-            None => {}
-            Some(Value::String("unset")) => changed.filter = None,
-            Some(Value::Document(DocRef::Raw(filter))) => changed.filter = Some(parse_filter(filter)?),
-            Some(_) => return Err(Error::bad_value("Expected an object, or the string 'unset'.")),
-        }
-        let changes = after.changes(call.database, &changed)?;
-        if changes != before.changes(call.database, &own)? {
-            call.state.change_settings(changes).await?;
-        }
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let before = call.state.monitor.profiler.config_of(&call.state.backend.settings());
+    let own = before.database(call.database);
+    let reply = describe(&before, &own);
+    let mut after = call.state.monitor.profiler.config_of(&call.state.backend.settings());
+    let mut changed = own.clone();
+    // Like MongoDB, ignores other levels.
+    if let level @ 0..=2 = level(call)? {
+        changed.level = level;
     }
-    .boxed()
+    if let Some(slow_ms) = call.fields.integer("slowms")? {
+        after.slow_ms = i32::try_from(slow_ms).map_err(|_| Error::bad_value("slowms is out of range"))?;
+    }
+    if let Some(rate) = call.fields.value("sampleRate").and_then(|rate| number(&rate)) {
+        if !(0.0..=1.0).contains(&rate) {
+            let message = format!("'sampleRate' must be between 0.0 and 1.0 inclusive, not {rate}");
+            return Err(Error::bad_value(message));
+        }
+        after.sample_rate = rate;
+    }
+    match call.fields.value("filter") {
+        None => {}
+        Some(Value::String("unset")) => changed.filter = None,
+        Some(Value::Document(DocRef::Raw(filter))) => changed.filter = Some(parse_filter(filter)?),
+        Some(_) => return Err(Error::bad_value("Expected an object, or the string 'unset'.")),
+    }
+    let changes = after.changes(call.database, &changed)?;
+    if changes != before.changes(call.database, &own)? {
+        call.state.change_settings(changes).await?;
+    }
+    Ok(reply.ok())
 }
 
 /// The level in the command. Fractions are truncated.

@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use access::{ActionSet, Securable, action, actions};
+use advice::doctor::{DISK_STEP, Evidence, Review, examine};
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::history::{DiskSpace, KEPT, points_of};
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::ClientRequest;
 use router::command::history::HistoryCommand;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::doctor::{DISK_STEP, Evidence, Review, examine};
-use crate::encrypted_fields::admits_clear_text;
-use crate::fields::{Accepts, field};
-use crate::history::{DiskSpace, KEPT, points_of};
-use crate::metrics::LatencyKind;
-use crate::state::WireState;
+use crate::checks::encrypted_fields::admits_clear_text;
+use crate::node::state::WireState;
+use crate::request::fields::{Accepts, field};
 
 /// How long passwords are guessed. The console asks often, and a strict examination needs all of them.
 const GUESSING_TIME: Duration = Duration::from_millis(500);
@@ -32,23 +30,20 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbDoctor",
         "What stands between the cluster and production. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let state = call.state;
-        let before_ms = state.clock.wall_ms();
-        let health = state.backend.health(&call.context, true).await?;
-        let asked_ms = before_ms..=state.clock.wall_ms();
-        let users = state.backend.access().users.len();
-        let review = review(call).await;
-        let reach = state.backend.history(&call.context, HistoryCommand::Reach, None).await?.fields;
-        let evidence = Evidence { health, asked_ms, reach, users, review, space: disk_space(state).await? };
-        Ok(Reply::from_document(&examine(&evidence)).ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let state = call.state;
+    let before_ms = state.clock.wall_ms();
+    let health = state.backend.health(&call.context, true).await?;
+    let asked_ms = before_ms..=state.clock.wall_ms();
+    let users = state.backend.access().users.len();
+    let review = review(call).await;
+    let reach = state.backend.history(&call.context, HistoryCommand::Reach, None).await?.fields;
+    let evidence = Evidence { health, asked_ms, reach, users, review, space: disk_space(state).await? };
+    Ok(Reply::from_document(&examine(&evidence)).ok())
 }
 
 async fn review(call: &Call<'_>) -> Review {

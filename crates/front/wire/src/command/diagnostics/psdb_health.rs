@@ -2,13 +2,11 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::metrics::LatencyKind;
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("shards", Accepts::Bool)];
 
@@ -21,14 +19,11 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbHealth",
         "The health of the cluster, and what is being moved. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let with_shards = call.fields.bool("shards").unwrap_or(false);
-        Ok(Reply::from_document(&call.state.backend.health(&call.context, with_shards).await?).ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let with_shards = call.fields.bool("shards").unwrap_or(false);
+    Ok(Reply::from_document(&call.state.backend.health(&call.context, with_shards).await?).ok())
 }

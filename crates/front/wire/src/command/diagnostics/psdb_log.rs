@@ -8,18 +8,16 @@ use std::collections::BTreeMap;
 use access::action;
 use base::{Error, NodeId, Result};
 use bson::{DateTime, Document, doc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::keep_largest;
+use monitoring::survey;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::ClientRequest;
 use tracing::Level;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::metrics::LatencyKind;
-use crate::monitor;
-use crate::state::WireState;
-use crate::summary::keep_largest;
+use crate::node::state::WireState;
+use crate::request::fields::{Accepts, Field, field};
 
 const LIMIT_DEFAULT: u64 = 200;
 const LIMIT_MAX: u64 = 1_000;
@@ -40,35 +38,33 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("getLog")),
     audit: Audit::Never,
-    ..Spec::asynchronous("psdbLog", "The recent log of all nodes. Specific to PSDB.", run)
+    ..Spec::asynchronous("psdbLog", "The recent log of all nodes. Specific to PSDB.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let level = call.fields.str("level").unwrap_or("trace").to_owned();
-        if level.parse::<Level>().is_err() {
-            return Err(Error::bad_value("'level' must be error, warn, info, debug or trace"));
-        }
-        let limit = call.fields.non_negative("limit")?.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX) as u32;
-        let mut newest = positions(call.fields.str("since").unwrap_or_default())
-            .ok_or_else(|| Error::bad_value("'since' must be the 'next' of an earlier reply"))?;
-        let request = ClientRequest::ListLog { level, limit, after: newest.clone().into_iter().collect() };
-        let mut survey = call.state.backend.survey(call.fields.str("node"), request).await?;
-        for answer in &survey.answers {
-            if let Some(time_us) = answer.documents.first().and_then(|entry| entry.get_i64("time").ok()) {
-                newest.insert(answer.node, time_us);
-            }
-        }
-        let mut entries = monitor::with_nodes(&mut survey);
-        keep_largest(&mut entries, "time", limit as usize);
-        for entry in &mut entries {
-            entry.insert("time", DateTime::from_millis(entry.get_i64("time").unwrap_or(0) / 1_000));
-        }
-        let next: String =
-            newest.iter().map(|(node, time_us)| format!("{}:{time_us},", node.get())).collect();
-        Ok(monitor::reply(doc! { "entries": entries, "next": next }, survey, 0))
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let level = call.fields.str("level").unwrap_or("trace").to_owned();
+    if level.parse::<Level>().is_err() {
+        return Err(Error::bad_value("'level' must be error, warn, info, debug or trace"));
     }
-    .boxed()
+    let limit = call.fields.non_negative("limit")?.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX) as u32;
+    let mut newest = positions(call.fields.str("since").unwrap_or_default())
+        .ok_or_else(|| Error::bad_value("'since' must be the 'next' of an earlier reply"))?;
+    let request = ClientRequest::ListLog { level, limit, after: newest.clone().into_iter().collect() };
+    let mut survey = call.state.backend.survey(call.fields.str("node"), request).await?;
+    for answer in &survey.answers {
+        if let Some(time_us) = answer.documents.first().and_then(|entry| entry.get_i64("time").ok()) {
+            newest.insert(answer.node, time_us);
+        }
+    }
+    let mut entries = survey::with_nodes(&mut survey);
+    keep_largest(&mut entries, "time", limit as usize);
+    for entry in &mut entries {
+        entry.insert("time", DateTime::from_millis(entry.get_i64("time").unwrap_or(0) / 1_000));
+    }
+    let next: String = newest.iter().map(|(node, time_us)| format!("{}:{time_us},", node.get())).collect();
+    Ok(survey::reply(doc! { "entries": entries, "next": next }, survey, 0))
 }
 
 fn positions(since: &str) -> Option<BTreeMap<NodeId, i64>> {

@@ -9,16 +9,14 @@ use access::action;
 use base::{Code, Error, Result};
 use bson::{DateTime, Document, doc};
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::history::{ARCHIVED, POINTS_MAX, Periods, Point, SAMPLE_INTERVAL, SERIES, quantile_ms};
+use monitoring::survey;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::Survey;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::history::{ARCHIVED, POINTS_MAX, Periods, Point, SAMPLE_INTERVAL, SERIES, quantile_ms};
-use crate::metrics::LatencyKind;
-use crate::monitor;
+use crate::request::fields::{Accepts, Field, field};
 
 const SECONDS_DEFAULT: u64 = 600;
 const FIELDS: &[Field] =
@@ -30,44 +28,42 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("serverStatus")),
     audit: Audit::Never,
-    ..Spec::asynchronous("psdbMetrics", "The metrics of the last week. Specific to PSDB.", run)
+    ..Spec::asynchronous("psdbMetrics", "The metrics of the last week. Specific to PSDB.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let seconds =
-            call.fields.non_negative("seconds")?.unwrap_or(SECONDS_DEFAULT).clamp(1, ARCHIVED.as_secs());
-        let step_s = seconds.div_ceil(u64::from(POINTS_MAX)).next_multiple_of(SAMPLE_INTERVAL.as_secs());
-        let (now_ms, step_ms) = (call.state.clock.wall_ms(), step_s as i64 * 1_000);
-        let age_ms = now_ms.rem_euclid(step_ms);
-        let since_ms = match call.fields.value("since").as_ref().map(Value::to_bson) {
-            None => i64::MIN,
-            Some(bson::Bson::DateTime(since)) => since.timestamp_millis(),
-            Some(_) => return Err(Error::type_mismatch("psdbMetrics requires 'since' to be a date")),
-        };
-        let times = (0..seconds.div_ceil(step_s) as i64).map(|number| now_ms - age_ms - number * step_ms);
-        let times = Vec::from_iter(times.take_while(|time| *time > since_ms).map(DateTime::from_millis));
-        let (now, history, only) =
-            (call.state.clock.monotonic(), &call.state.history, call.fields.str("node"));
-        let age = Duration::from_millis(age_ms.unsigned_abs());
-        let periods = Periods::new(now, age, Duration::from_secs(step_s), times.len() as u32);
-        let archived = history.archived_nodes(now);
-        let is_archived = archived.iter().any(|(name, _)| Some(name.as_str()) == only);
-        let survey = match call.state.backend.survey(only, periods.request(now)).await {
-            Err(error) if error.code == Code::NODE_NOT_FOUND && is_archived => Survey::default(),
-            survey => survey?,
-        };
-        let nodes = archived.into_iter().map(|(name, ages)| {
-            let [first, last] = ages.map(|age| monitor::before(now_ms, age.as_millis() as i64));
-            doc! { "node": name, "first": first, "last": last }
-        });
-        let mut fields =
-            doc! { "stepSeconds": step_s as i32, "time": Vec::from_iter(times.into_iter().rev()) };
-        add_columns(&mut fields, &history.sums(periods, only, &survey));
-        fields.insert("nodes", Vec::from_iter(nodes));
-        Ok(monitor::reply(fields, survey, 0))
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let seconds =
+        call.fields.non_negative("seconds")?.unwrap_or(SECONDS_DEFAULT).clamp(1, ARCHIVED.as_secs());
+    let step_s = seconds.div_ceil(u64::from(POINTS_MAX)).next_multiple_of(SAMPLE_INTERVAL.as_secs());
+    let (now_ms, step_ms) = (call.state.clock.wall_ms(), step_s as i64 * 1_000);
+    let age_ms = now_ms.rem_euclid(step_ms);
+    let since_ms = match call.fields.value("since").as_ref().map(Value::to_bson) {
+        None => i64::MIN,
+        Some(bson::Bson::DateTime(since)) => since.timestamp_millis(),
+        Some(_) => return Err(Error::type_mismatch("psdbMetrics requires 'since' to be a date")),
+    };
+    let times = (0..seconds.div_ceil(step_s) as i64).map(|number| now_ms - age_ms - number * step_ms);
+    let times = Vec::from_iter(times.take_while(|time| *time > since_ms).map(DateTime::from_millis));
+    let (now, history, only) =
+        (call.state.clock.monotonic(), &call.state.monitor.history, call.fields.str("node"));
+    let age = Duration::from_millis(age_ms.unsigned_abs());
+    let periods = Periods::new(now, age, Duration::from_secs(step_s), times.len() as u32);
+    let archived = history.archived_nodes(now);
+    let is_archived = archived.iter().any(|(name, _)| Some(name.as_str()) == only);
+    let survey = match call.state.backend.survey(only, periods.request(now)).await {
+        Err(error) if error.code == Code::NODE_NOT_FOUND && is_archived => Survey::default(),
+        survey => survey?,
+    };
+    let nodes = archived.into_iter().map(|(name, ages)| {
+        let [first, last] = ages.map(|age| survey::before(now_ms, age.as_millis() as i64));
+        doc! { "node": name, "first": first, "last": last }
+    });
+    let mut fields = doc! { "stepSeconds": step_s as i32, "time": Vec::from_iter(times.into_iter().rev()) };
+    add_columns(&mut fields, &history.sums(periods, only, &survey));
+    fields.insert("nodes", Vec::from_iter(nodes));
+    Ok(survey::reply(fields, survey, 0))
 }
 
 /// The newest point is the first of `points`, and the last of each column.

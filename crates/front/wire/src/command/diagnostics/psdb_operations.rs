@@ -5,15 +5,13 @@
 use access::action;
 use base::Result;
 use bson::doc;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::keep_largest;
+use monitoring::survey::{self, LONGEST_MAX};
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::{ClientOperations, ClientRequest};
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::metrics::LatencyKind;
-use crate::monitor::{self, LONGEST_MAX, advice};
-use crate::summary::keep_largest;
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
@@ -23,18 +21,15 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbOperations",
         "The longest running operations, with their plans. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let mut survey = call.state.backend.survey(None, ClientRequest::ListLongest).await?;
-        let mut operations = monitor::with_nodes(&mut survey);
-        keep_largest(&mut operations, "microsecs_running", LONGEST_MAX);
-        call.state.reveal_values(&call.context, &mut operations);
-        let advised = advice::add(call.state, &mut operations).await;
-        Ok(monitor::reply(doc! { "operations": operations }, survey, advised))
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let mut survey = call.state.backend.survey(None, ClientRequest::ListLongest).await?;
+    let mut operations = survey::with_nodes(&mut survey);
+    keep_largest(&mut operations, "microsecs_running", LONGEST_MAX);
+    call.state.reveal_values(&call.context, &mut operations);
+    let advised = call.state.monitor.add_plans(&mut operations).await;
+    Ok(survey::reply(doc! { "operations": operations }, survey, advised))
 }

@@ -3,17 +3,16 @@
 use access::action;
 use base::{Namespace, Result};
 use bson::{Document, doc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::profiler::shape_statistics::{ShapeReport, Workload};
+use monitoring::survey::{self};
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::metrics::LatencyKind;
-use crate::monitor::{self, workload};
-use crate::profiler::shape_statistics::{ShapeReport, Workload};
+use crate::request::fields::{Accepts, Field, field};
+use crate::request::period;
 
-const FIELDS: &[Field] = &[field("ns", Accepts::String), workload::SECONDS];
+const FIELDS: &[Field] = &[field("ns", Accepts::String), period::SECONDS];
 
 /// Further shapes count among the others.
 const LISTED_MAX: usize = 500;
@@ -27,26 +26,23 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbQueryShapes",
         "All reads and writes by shape, with their time. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let namespace = call.fields.str("ns").map(Namespace::parse).transpose()?;
-        let period_s = workload::period_s(call)?;
-        let (Workload { shapes, mut others }, survey) =
-            workload::collect(call.state, &call.context, namespace.as_ref(), period_s).await?;
-        let (shapes, rest) = shapes.split_at(shapes.len().min(LISTED_MAX));
-        rest.iter().for_each(|report| others += report.totals);
-        let now_ms = call.state.clock.wall_ms();
-        let (plans, advised) = workload::plans(call.state, shapes).await;
-        let listed =
-            Vec::from_iter(shapes.iter().zip(plans).map(|(report, plan)| describe(report, plan, now_ms)));
-        let fields = doc! { "seconds": period_s, "shapes": listed, "others": others.to_document() };
-        Ok(monitor::reply(fields, survey, advised))
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let namespace = call.fields.str("ns").map(Namespace::parse).transpose()?;
+    let period_s = period::seconds(&call.fields)?;
+    let (Workload { shapes, mut others }, survey) =
+        call.state.monitor.workload(&call.context, namespace.as_ref(), period_s).await?;
+    let (shapes, rest) = shapes.split_at(shapes.len().min(LISTED_MAX));
+    rest.iter().for_each(|report| others += report.totals);
+    let now_ms = call.state.clock.wall_ms();
+    let (plans, advised) = call.state.monitor.plans(shapes).await;
+    let listed =
+        Vec::from_iter(shapes.iter().zip(plans).map(|(report, plan)| describe(report, plan, now_ms)));
+    let fields = doc! { "seconds": period_s, "shapes": listed, "others": others.to_document() };
+    Ok(survey::reply(fields, survey, advised))
 }
 
 fn describe(report: &ShapeReport, plan: Document, now_ms: i64) -> Document {
@@ -54,7 +50,7 @@ fn describe(report: &ShapeReport, plan: Document, now_ms: i64) -> Document {
     let mut listed =
         doc! { "ns": &shape.namespace, "shape": shape.text(), "command": shape.command.to_document() };
     listed.extend(report.totals.to_document());
-    listed.insert("lastSeen", report.last_age_ms.map(|age_ms| monitor::before(now_ms, age_ms)));
+    listed.insert("lastSeen", survey::before(now_ms, report.last_age_ms));
     listed.extend(plan);
     listed
 }

@@ -5,16 +5,14 @@ use std::collections::BTreeMap;
 use access::action;
 use base::Result;
 use bson::{Document, doc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::profiler::slow_queries::LISTED_MAX;
+use monitoring::summary::{keep_largest, long};
+use monitoring::survey::{self};
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::metrics::LatencyKind;
-use crate::monitor::{self, advice};
-use crate::profiler::slow_queries::LISTED_MAX;
-use crate::summary::{keep_largest, long};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
@@ -24,28 +22,23 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbSlowQueries",
         "Slow queries by shape, with suggested indexes. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let mut survey = call.state.backend.survey(None, ClientRequest::ListSlowQueries).await?;
-        let mut by_shape: BTreeMap<String, Document> = BTreeMap::new();
-        for query in survey.answers.iter_mut().flat_map(|answer| answer.documents.drain(..)) {
-            let key = ["ns", "shape"].map(|field| query.get_str(field).unwrap_or_default()).join(" ");
-            by_shape.entry(key).and_modify(|sum| merge(sum, &query)).or_insert(query);
-        }
-        let mut queries = Vec::from_iter(by_shape.into_values());
-        keep_largest(&mut queries, "totalMillis", LISTED_MAX);
-        queries
-            .iter_mut()
-            .for_each(|query| monitor::replace_age(query, "lastSeen", call.state.clock.wall_ms()));
-        let advised = advice::add(call.state, &mut queries).await;
-        let slow_ms = long(call.state.profiler.slow_ms());
-        Ok(monitor::reply(doc! { "slowMs": slow_ms, "queries": queries }, survey, advised))
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let mut survey = call.state.backend.survey(None, ClientRequest::ListSlowQueries).await?;
+    let mut by_shape: BTreeMap<String, Document> = BTreeMap::new();
+    for query in survey.answers.iter_mut().flat_map(|answer| answer.documents.drain(..)) {
+        let key = ["ns", "shape"].map(|field| query.get_str(field).unwrap_or_default()).join(" ");
+        by_shape.entry(key).and_modify(|sum| merge(sum, &query)).or_insert(query);
     }
-    .boxed()
+    let mut queries = Vec::from_iter(by_shape.into_values());
+    keep_largest(&mut queries, "totalMillis", LISTED_MAX);
+    queries.iter_mut().for_each(|query| survey::replace_age(query, "lastSeen", call.state.clock.wall_ms()));
+    let advised = call.state.monitor.add_plans(&mut queries).await;
+    let slow_ms = long(call.state.monitor.profiler.slow_ms());
+    Ok(survey::reply(doc! { "slowMs": slow_ms, "queries": queries }, survey, advised))
 }
 
 /// Adds what another node has recorded for the same shape.

@@ -8,15 +8,13 @@ use std::collections::BTreeMap;
 use access::action;
 use base::{NodeId, Result};
 use bson::{Document, doc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::keep_largest;
+use monitoring::survey::{self, LONGEST_MAX, number};
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::metrics::LatencyKind;
-use crate::monitor::{self, LONGEST_MAX, number};
-use crate::summary::keep_largest;
 
 /// Most waits in the reply. It has the longest.
 const WAITS_MAX: usize = 1_000;
@@ -29,38 +27,35 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbTransactions",
         "Open transactions, and who waits for them. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let mut survey = call.state.backend.survey(None, ClientRequest::ListTransactions).await?;
-        let (mut transactions, mut waits): (Vec<_>, Vec<_>) =
-            monitor::with_nodes(&mut survey).into_iter().partition(|entry| entry.contains_key("transaction"));
-        keep_largest(&mut waits, "waitedMicros", WAITS_MAX);
-        let clients = clients(call, &waits).await?;
-        let mut waiters: BTreeMap<String, Vec<Document>> = BTreeMap::new();
-        for mut wait in waits {
-            let connection = connection(&wait);
-            let node = survey.answers.iter().find(|answer| answer.node == connection.0);
-            wait.extend(clients.get(&connection).cloned().unwrap_or_default());
-            wait.insert("node", node.map(|answer| &answer.name));
-            wait.remove("nodeId");
-            waiters.entry(take_holder(&mut wait)).or_default().push(wait);
-        }
-        for open in &mut transactions {
-            let own = waiters.remove(&take_holder(open));
-            open.insert("waiters", own.unwrap_or_default());
-        }
-        transactions.sort_by_cached_key(|open| {
-            let age = open.get_document("transaction").map_or(0, |details| number(details, "timeOpenMicros"));
-            (open.get_array("waiters").is_ok_and(Vec::is_empty), std::cmp::Reverse(age))
-        });
-        transactions.truncate(LONGEST_MAX);
-        Ok(monitor::reply(doc! { "transactions": transactions }, survey, 0))
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let mut survey = call.state.backend.survey(None, ClientRequest::ListTransactions).await?;
+    let (mut transactions, mut waits): (Vec<_>, Vec<_>) =
+        survey::with_nodes(&mut survey).into_iter().partition(|entry| entry.contains_key("transaction"));
+    keep_largest(&mut waits, "waitedMicros", WAITS_MAX);
+    let clients = clients(call, &waits).await?;
+    let mut waiters: BTreeMap<String, Vec<Document>> = BTreeMap::new();
+    for mut wait in waits {
+        let connection = connection(&wait);
+        let node = survey.answers.iter().find(|answer| answer.node == connection.0);
+        wait.extend(clients.get(&connection).cloned().unwrap_or_default());
+        wait.insert("node", node.map(|answer| &answer.name));
+        wait.remove("nodeId");
+        waiters.entry(take_holder(&mut wait)).or_default().push(wait);
     }
-    .boxed()
+    for open in &mut transactions {
+        let own = waiters.remove(&take_holder(open));
+        open.insert("waiters", own.unwrap_or_default());
+    }
+    transactions.sort_by_cached_key(|open| {
+        let age = open.get_document("transaction").map_or(0, |details| number(details, "timeOpenMicros"));
+        (open.get_array("waiters").is_ok_and(Vec::is_empty), std::cmp::Reverse(age))
+    });
+    transactions.truncate(LONGEST_MAX);
+    Ok(survey::reply(doc! { "transactions": transactions }, survey, 0))
 }
 
 /// The clients of these waits that are still connected.

@@ -6,15 +6,15 @@ use std::time::Duration;
 use access::action;
 use base::{DurationHistogram, Result};
 use bson::{Bson, Document, doc};
+use monitoring::summary::{long, narrow};
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::find;
-use crate::metrics::Counter;
-use crate::state::WireState;
-use crate::summary::{long, narrow};
-use crate::version::MONGODB_VERSION;
+use crate::node::metrics::Counter;
+use crate::node::state::WireState;
+use crate::node::version::MONGODB_VERSION;
 
 pub(crate) const SPEC: Spec = Spec {
     // Clients select sections with fields.

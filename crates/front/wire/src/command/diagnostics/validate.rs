@@ -2,12 +2,10 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, Unless, ignored, refused};
+use crate::request::fields::{Accepts, Field, Unless, ignored, refused};
 
 const NO_REPAIR: &str = "a corrupt replica is replaced with a copy of another one";
 
@@ -31,13 +29,12 @@ pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Collection(action("validate")),
     audit: Audit::Always,
-    ..Spec::asynchronous("validate", "Checks that the indexes of a collection match its documents.", run)
+    ..Spec::asynchronous("validate", "Checks that the indexes of a collection match its documents.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let answer = call.state.backend.validate(&call.context, call.namespace()?).await?;
-        Ok(Reply::from_document(&answer).ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let answer = call.state.backend.validate(&call.context, call.namespace()?).await?;
+    Ok(Reply::from_document(&answer).ok())
 }

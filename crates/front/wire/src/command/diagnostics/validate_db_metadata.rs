@@ -7,13 +7,11 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::IndexSpec;
 use document::RawDoc;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::is_gone;
-use crate::fields::{Accepts, Field, Fields, field, required};
+use crate::request::fields::{Accepts, Field, Fields, field, required};
 
 const FIELDS: &[Field] = &[
     required("apiParameters", Accepts::Object),
@@ -25,23 +23,22 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Cluster(action("validate")),
     audit: Audit::Never,
-    ..Spec::asynchronous("validateDBMetadata", "Lists the indexes that are not in an API version.", run)
+    ..Spec::asynchronous("validateDBMetadata", "Lists the indexes that are not in an API version.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let is_strict = is_strict(call)?;
-        let database = call.fields.str("db");
-        database.map(check_database).transpose()?;
-        if let Some(collection) = call.fields.str("collection") {
-            Namespace::new(database.unwrap_or("admin"), collection)?;
-        }
-        let errors = if is_strict { errors(call, database).await? } else { Vec::new() };
-        let mut reply = Reply::new();
-        reply.value("apiVersionErrors", &Bson::Array(errors));
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let is_strict = is_strict(call)?;
+    let database = call.fields.str("db");
+    database.map(check_database).transpose()?;
+    if let Some(collection) = call.fields.str("collection") {
+        Namespace::new(database.unwrap_or("admin"), collection)?;
     }
-    .boxed()
+    let errors = if is_strict { errors(call, database).await? } else { Vec::new() };
+    let mut reply = Reply::new();
+    reply.value("apiVersionErrors", &Bson::Array(errors));
+    Ok(reply.ok())
 }
 
 /// Whether the parameters refuse anything. Other versions than 1 do not exist, so nothing is checked for them.

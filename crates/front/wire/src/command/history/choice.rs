@@ -7,7 +7,7 @@ use router::command::Scope;
 use router::command::history::{Choice, Moment};
 
 use crate::call::Call;
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 pub(super) const APPLICATION: Field = field("application", Accepts::String);
 pub(super) const LIMIT: Field = field("limit", Accepts::Integer);

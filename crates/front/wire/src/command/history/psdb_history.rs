@@ -2,16 +2,14 @@
 
 use access::{Authority, actions};
 use base::{Code, Error, Result};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::Scope;
 use router::command::history::{HistoryCommand, HistoryReply};
 
 use super::choice::{self, APPLICATION, LIMIT, SINCE, UNTIL, USER};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
-use crate::metrics::LatencyKind;
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     APPLICATION,
@@ -38,7 +36,7 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "psdbHistory",
         "The statements that have changed documents, with their authors. Specific to PSDB.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
@@ -47,34 +45,31 @@ fn is_allowed(_: &Call<'_>, authority: &Authority) -> Result<bool> {
     Ok(authority.privileges.allow_one_somewhere(const { actions("psdbHistory") }))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let command = parse(call)?;
-        let HistoryReply { mut fields, versions, earlier, memory } =
-            call.state.backend.history(&call.context, command.clone(), call.authority.clone()).await?;
-        if matches!(command, HistoryCommand::Forget { .. }) {
-            fields.insert("notErased", call.state.backend.await_erasure(&call.context).await?);
-            let health = call.state.backend.health(&call.context, false).await?;
-            fields.insert("setAside", crate::doctor::NodeSetup::with_former_data(&health));
-        }
-        // Half of the memory is for the message, which must not double its buffer.
-        let mut reply = Reply::with_capacity(memory.used() / 2);
-        if let Some(versions) = versions {
-            reply.begin_array("versions");
-            for (index, (described, document)) in versions.into_iter().enumerate() {
-                reply.begin_document(&index.to_string());
-                reply.fields(&described);
-                document.iter().for_each(|document| reply.document("document", document));
-                reply.end();
-            }
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let command = parse(call)?;
+    let HistoryReply { mut fields, versions, earlier, memory } =
+        call.state.backend.history(&call.context, command.clone(), call.authority.clone()).await?;
+    if matches!(command, HistoryCommand::Forget { .. }) {
+        fields.insert("notErased", call.state.backend.await_erasure(&call.context).await?);
+        let health = call.state.backend.health(&call.context, false).await?;
+        fields.insert("setAside", advice::doctor::NodeSetup::with_former_data(&health));
+    }
+    // Half of the memory is for the message, which must not double its buffer.
+    let mut reply = Reply::with_capacity(memory.used() / 2);
+    if let Some(versions) = versions {
+        reply.begin_array("versions");
+        for (index, (described, document)) in versions.into_iter().enumerate() {
+            reply.begin_document(&index.to_string());
+            reply.fields(&described);
+            document.iter().for_each(|document| reply.document("document", document));
             reply.end();
         }
-        earlier.iter().for_each(|earlier| reply.document("earlier", earlier));
-        reply.fields(&fields);
-        reply.memory = memory;
-        Ok(reply.ok())
+        reply.end();
     }
-    .boxed()
+    earlier.iter().for_each(|earlier| reply.document("earlier", earlier));
+    reply.fields(&fields);
+    reply.memory = memory;
+    Ok(reply.ok())
 }
 
 fn parse(call: &Call<'_>) -> Result<HistoryCommand> {

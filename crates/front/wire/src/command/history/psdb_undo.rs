@@ -6,15 +6,13 @@ use access::{Authority, actions};
 use base::{Code, Error, Namespace, Result, StatementId};
 use bson::{Bson, Document, doc};
 use document::{DocBuf, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::history::{Choice, LoopId, Moment, UndoCommand};
 
 use super::choice::{self, APPLICATION, LIMIT, SINCE, UNTIL, USER};
-use crate::audit::{self, LINE_COLLECTIONS_MAX};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, BYPASS_VALIDATION, Field, field};
+use crate::checks::audit::{self, LINE_COLLECTIONS_MAX};
+use crate::request::fields::{Accepts, BYPASS_VALIDATION, Field, field};
 
 const FIELDS: &[Field] = &[
     APPLICATION,
@@ -63,7 +61,11 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(is_allowed),
     audit: Audit::Always,
-    ..Spec::asynchronous("psdbUndo", "Takes statements back, and keeps later writes. Specific to PSDB.", run)
+    ..Spec::asynchronous(
+        "psdbUndo",
+        "Takes statements back, and keeps later writes. Specific to PSDB.",
+        |call| Box::pin(run(call)),
+    )
 };
 
 /// The router checks each collection.
@@ -71,15 +73,12 @@ fn is_allowed(_: &Call<'_>, authority: &Authority) -> Result<bool> {
     Ok(authority.privileges.allow_one_somewhere(const { actions("psdbUndo") }))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let outcome = call.state.backend.undo(&call.context, parse(call)?, call.authority.clone()).await;
-        describe_for_audit(call, outcome.as_ref().ok());
-        let mut reply = Reply::new();
-        reply.fields(&outcome?);
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let outcome = call.state.backend.undo(&call.context, parse(call)?, call.authority.clone()).await;
+    describe_for_audit(call, outcome.as_ref().ok());
+    let mut reply = Reply::new();
+    reply.fields(&outcome?);
+    Ok(reply.ok())
 }
 
 /// Gives the audit line the counts of a reply, and the collections. An undo that has failed has no reply, and may have written to all

@@ -7,14 +7,12 @@ use bytes::Bytes;
 use catalog::{IndexOptions, IndexSpec, PartialFilter};
 use document::number::Number;
 use document::{Collation, DocBuf, DocRef, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use indexing::{ListedOptions, key_pattern};
 use protocol::reply::Reply;
 use router::command::CreateIndexesCommand;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, COLLATION, COLLECTION_UUID, Field, Fields, TIME_SERIES, Unless, collation_of, field, ignored,
     refused, required, wrong_type,
 };
@@ -77,31 +75,28 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Collection(action("createIndex")),
     transactional: true,
     audit: Audit::Always,
-    ..Spec::asynchronous("createIndexes", "Builds indexes.", run)
+    ..Spec::asynchronous("createIndexes", "Builds indexes.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let documents = call.documents("indexes")?;
-        if documents.is_empty() {
-            return Err(Error::bad_value("Must specify at least one index to create"));
-        }
-        let ignore_unknown = call.fields.bool("ignoreUnknownIndexOptions").unwrap_or(false);
-        let indexes =
-            documents.iter().map(|document| read(document, ignore_unknown)).collect::<Result<Vec<_>>>()?;
-        let command = CreateIndexesCommand { namespace: call.namespace()?, indexes };
-        let outcome = call.state.backend.create_indexes(&call.context, command).await?;
-        let mut reply = Reply::new();
-        reply.count("numIndexesBefore", outcome.num_indexes_before as u64);
-        reply.count("numIndexesAfter", outcome.num_indexes_after as u64);
-        if outcome.num_indexes_before == outcome.num_indexes_after {
-            reply.str("note", "all indexes already exist");
-        } else {
-            reply.bool("createdCollectionAutomatically", outcome.created_collection);
-        }
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let documents = call.documents("indexes")?;
+    if documents.is_empty() {
+        return Err(Error::bad_value("Must specify at least one index to create"));
     }
-    .boxed()
+    let ignore_unknown = call.fields.bool("ignoreUnknownIndexOptions").unwrap_or(false);
+    let indexes =
+        documents.iter().map(|document| read(document, ignore_unknown)).collect::<Result<Vec<_>>>()?;
+    let command = CreateIndexesCommand { namespace: call.namespace()?, indexes };
+    let outcome = call.state.backend.create_indexes(&call.context, command).await?;
+    let mut reply = Reply::new();
+    reply.count("numIndexesBefore", outcome.num_indexes_before as u64);
+    reply.count("numIndexesAfter", outcome.num_indexes_after as u64);
+    if outcome.num_indexes_before == outcome.num_indexes_after {
+        reply.str("note", "all indexes already exist");
+    } else {
+        reply.bool("createdCollectionAutomatically", outcome.created_collection);
+    }
+    Ok(reply.ok())
 }
 
 /// Reads an index specification. With `ignore_unknown`, options that MongoDB does not know either are ignored.

@@ -3,14 +3,14 @@
 use access::action;
 use base::{Error, Result};
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::IndexSelector;
 
 use super::selector::selector_of_key;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, COLLECTION_UUID, Field, TIME_SERIES, field, missing_field, wrong_type};
+use crate::request::fields::{
+    Accepts, COLLECTION_UUID, Field, TIME_SERIES, field, missing_field, wrong_type,
+};
 
 /// Unlike in other fields, null is an error in `index`.
 const FIELDS: &[Field] = &[COLLECTION_UUID, field("index", Accepts::Any), TIME_SERIES];
@@ -22,32 +22,29 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Collection(action("dropIndex")),
     audit: Audit::Always,
-    ..Spec::asynchronous("dropIndexes", "Drops indexes.", run)
+    ..Spec::asynchronous("dropIndexes", "Drops indexes.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let selector = selector(call)?;
-        let all = selector == IndexSelector::All;
-        let namespace = call.namespace()?;
-        let dropped = match &selector {
-            IndexSelector::All => format!("all indexes of {namespace}"),
-            IndexSelector::Names(names) => format!("index {} of {namespace}", names.join(", ")),
-            IndexSelector::Key(key) => {
-                let fields: Vec<&str> = key.iter().map(|(field, _)| field.as_str()).collect();
-                format!("the index on {} of {namespace}", fields.join(", "))
-            }
-        };
-        let before = call.state.backend.drop_indexes(&call.context, namespace, selector).await?;
-        crate::audit::log_drop(call.client, &dropped);
-        let mut reply = Reply::new();
-        reply.count("nIndexesWas", before as u64);
-        if all {
-            reply.str("msg", "non-_id indexes dropped for collection");
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let selector = selector(call)?;
+    let all = selector == IndexSelector::All;
+    let namespace = call.namespace()?;
+    let dropped = match &selector {
+        IndexSelector::All => format!("all indexes of {namespace}"),
+        IndexSelector::Names(names) => format!("index {} of {namespace}", names.join(", ")),
+        IndexSelector::Key(key) => {
+            let fields: Vec<&str> = key.iter().map(|(field, _)| field.as_str()).collect();
+            format!("the index on {} of {namespace}", fields.join(", "))
         }
-        Ok(reply.ok())
+    };
+    let before = call.state.backend.drop_indexes(&call.context, namespace, selector).await?;
+    crate::checks::audit::log_drop(call.client, &dropped);
+    let mut reply = Reply::new();
+    reply.count("nIndexesWas", before as u64);
+    if all {
+        reply.str("msg", "non-_id indexes dropped for collection");
     }
-    .boxed()
+    Ok(reply.ok())
 }
 
 fn selector(call: &Call<'_>) -> Result<IndexSelector> {

@@ -5,13 +5,11 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Document, doc};
 use catalog::IndexSpec;
 use document::DocBuf;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::reads::find::first_batch;
-use crate::fields::{Accepts, Field, TIME_SERIES, field};
+use crate::request::fields::{Accepts, Field, TIME_SERIES, field};
 
 const FIELDS: &[Field] = &[
     field("cursor", Accepts::Object),
@@ -26,23 +24,20 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Collection(action("listIndexes")),
     audit: Audit::Never,
-    ..Spec::asynchronous("listIndexes", "Lists the indexes of a collection.", run)
+    ..Spec::asynchronous("listIndexes", "Lists the indexes of a collection.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let in_spec = call.fields.bool("includeIndexBuildInfo").unwrap_or(false);
-        if in_spec && call.fields.bool("includeBuildUUIDs") == Some(true) {
-            let message = "'includeIndexBuildInfo' cannot be combined with 'includeBuildUUIDs'";
-            return Err(Error::new(Code::INVALID_OPTIONS, message));
-        }
-        let batch_size = call.cursor_batch_size()?;
-        let namespace = call.namespace()?;
-        let indexes = call.state.backend.list_indexes(&call.context, namespace.clone()).await?;
-        let rows: Vec<Document> = indexes.iter().map(|index| described(index, in_spec)).collect();
-        listed_rows(call, namespace, rows, batch_size).await
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let in_spec = call.fields.bool("includeIndexBuildInfo").unwrap_or(false);
+    if in_spec && call.fields.bool("includeBuildUUIDs") == Some(true) {
+        let message = "'includeIndexBuildInfo' cannot be combined with 'includeBuildUUIDs'";
+        return Err(Error::new(Code::INVALID_OPTIONS, message));
     }
-    .boxed()
+    let batch_size = call.cursor_batch_size()?;
+    let namespace = call.namespace()?;
+    let indexes = call.state.backend.list_indexes(&call.context, namespace.clone()).await?;
+    let rows: Vec<Document> = indexes.iter().map(|index| described(index, in_spec)).collect();
+    listed_rows(call, namespace, rows, batch_size).await
 }
 
 /// The reply with the rows of a list. Opens a cursor if they do not fit into the first batch.

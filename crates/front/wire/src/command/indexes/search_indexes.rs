@@ -9,16 +9,14 @@ use bson::{Bson, Document, doc};
 use catalog::SearchIndexKind;
 use catalog::search_index::synonym_sources;
 use document::{DocBuf, DocRef, RawDoc};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{AggregateCommand, ReadSpec};
 use router::{SearchIndexChange, SearchIndexSelector};
 
-use crate::authorization::call_target;
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::authorization::call_target;
 use crate::command::reads::find::first_batch;
-use crate::fields::{Accepts, Field, Fields, field, required};
+use crate::request::fields::{Accepts, Field, Fields, field, required};
 
 /// The fields of each index.
 pub(crate) const INDEX: &[Field] = &[
@@ -35,7 +33,11 @@ pub(crate) const CREATE: Spec = Spec {
     writes: true,
     needs: Needs::Rule(may_create),
     audit: Audit::Always,
-    ..Spec::asynchronous("createSearchIndexes", "Creates indexes for `$search` and `$vectorSearch`.", create)
+    ..Spec::asynchronous(
+        "createSearchIndexes",
+        "Creates indexes for `$search` and `$vectorSearch`.",
+        |call| Box::pin(create(call)),
+    )
 };
 
 pub(crate) const DROP: Spec = Spec {
@@ -43,14 +45,16 @@ pub(crate) const DROP: Spec = Spec {
     writes: true,
     needs: Needs::Collection(action("dropSearchIndex")),
     audit: Audit::Always,
-    ..Spec::asynchronous("dropSearchIndex", "Drops a search index.", drop_index)
+    ..Spec::asynchronous("dropSearchIndex", "Drops a search index.", |call| Box::pin(drop_index(call)))
 };
 
 pub(crate) const LIST: Spec = Spec {
     fields: &[field("id", Accepts::String), field("name", Accepts::String)],
     needs: Needs::Collection(action("listSearchIndexes")),
     audit: Audit::Never,
-    ..Spec::asynchronous("listSearchIndexes", "Lists the search indexes of a collection.", list)
+    ..Spec::asynchronous("listSearchIndexes", "Lists the search indexes of a collection.", |call| {
+        Box::pin(list(call))
+    })
 };
 
 pub(crate) const UPDATE: Spec = Spec {
@@ -62,7 +66,9 @@ pub(crate) const UPDATE: Spec = Spec {
     writes: true,
     needs: Needs::Rule(may_update),
     audit: Audit::Always,
-    ..Spec::asynchronous("updateSearchIndex", "Replaces the definition of a search index.", update)
+    ..Spec::asynchronous("updateSearchIndex", "Replaces the definition of a search index.", |call| {
+        Box::pin(update(call))
+    })
 };
 
 fn may_create(call: &Call<'_>, authority: &Authority) -> Result<bool> {
@@ -101,15 +107,12 @@ fn new_definition(call: &Call<'_>) -> Document {
     call.document("definition").map(|definition| definition.to_document()).unwrap_or_default()
 }
 
-fn create<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let created = change_indexes(call, SearchIndexChange::Create(new_indexes(call)?)).await?;
-        let created = created.into_iter().map(|(id, name)| Bson::Document(doc! { "id": id, "name": name }));
-        let mut reply = Reply::new();
-        reply.values("indexesCreated", &created.collect::<Vec<_>>());
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn create(call: &Call<'_>) -> Result<Reply> {
+    let created = change_indexes(call, SearchIndexChange::Create(new_indexes(call)?)).await?;
+    let created = created.into_iter().map(|(id, name)| Bson::Document(doc! { "id": id, "name": name }));
+    let mut reply = Reply::new();
+    reply.values("indexesCreated", &created.collect::<Vec<_>>());
+    Ok(reply.ok())
 }
 
 /// The name, the kind and the definition of an index.
@@ -125,20 +128,14 @@ fn read(index: &DocBuf) -> Result<(String, SearchIndexKind, Document)> {
     Ok((name, kind, definition.map(DocRef::to_document).unwrap_or_default()))
 }
 
-fn drop_index<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        change_indexes(call, SearchIndexChange::Drop(selector(call)?)).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn drop_index(call: &Call<'_>) -> Result<Reply> {
+    change_indexes(call, SearchIndexChange::Drop(selector(call)?)).await?;
+    Ok(Reply::new().ok())
 }
 
-fn update<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        change_indexes(call, SearchIndexChange::Update(selector(call)?, new_definition(call))).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn update(call: &Call<'_>) -> Result<Reply> {
+    change_indexes(call, SearchIndexChange::Update(selector(call)?, new_definition(call))).await?;
+    Ok(Reply::new().ok())
 }
 
 /// Returns the ids and names of the indexes that were created.
@@ -156,21 +153,18 @@ fn selector(call: &Call<'_>) -> Result<SearchIndexSelector> {
     }
 }
 
-fn list<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let mut options = Document::new();
-        for name in ["id", "name"] {
-            if let Some(value) = call.fields.str(name) {
-                options.insert(name, value);
-            }
+async fn list(call: &Call<'_>) -> Result<Reply> {
+    let mut options = Document::new();
+    for name in ["id", "name"] {
+        if let Some(value) = call.fields.str(name) {
+            options.insert(name, value);
         }
-        let command = AggregateCommand {
-            namespace: call.namespace()?,
-            pipeline: vec![doc! { "$listSearchIndexes": options }.into()],
-            read: ReadSpec::default(),
-            batch_size: None,
-        };
-        Ok(first_batch(call.state.backend.aggregate(&call.context, command).await?))
     }
-    .boxed()
+    let command = AggregateCommand {
+        namespace: call.namespace()?,
+        pipeline: vec![doc! { "$listSearchIndexes": options }.into()],
+        read: ReadSpec::default(),
+        batch_size: None,
+    };
+    Ok(first_batch(call.state.backend.aggregate(&call.context, command).await?))
 }

@@ -8,24 +8,22 @@ use bson::Bson;
 use document::number::arithmetic::Numeric;
 use document::pipeline::{PipelineTarget, check_target};
 use document::{ArrayRef, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::OperationContext;
 use router::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
 
 use super::find::first_batch;
 use super::{explain, map_reduce};
-use crate::authorization;
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::authorization;
+use crate::checks::query_settings::{allowed_indexes, check_allowed};
 use crate::command::audited;
-use crate::fields::{
+use crate::request::fields::{
     Accepts, BYPASS_VALIDATION, COLLATION, COLLECTION_UUID, ENCRYPTION, Field, QUERY_SETTINGS,
     QUERY_STATISTICS, REQUEST_RESUME_TOKEN, RESUME_AFTER, RUNTIME_CONSTANTS, SAMPLE_ID, START_AT, Unless,
     duplicate_field, field, ignored, refused, required,
 };
-use crate::metrics::LatencyKind;
-use crate::query_settings::{allowed_indexes, check_allowed};
 
 /// Why fields are refused that MongoDB servers use to distribute a pipeline among themselves.
 const SERVERS: &str = "only for communication between MongoDB servers";
@@ -68,36 +66,32 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(authorization::pipeline::aggregate),
     transactional: true,
     audit: Audit::Data(audited::aggregate),
-    ..Spec::asynchronous("aggregate", "Runs a pipeline on a collection.", run)
+    ..Spec::asynchronous("aggregate", "Runs a pipeline on a collection.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        check_types(call)?;
-        let explain = call.fields.bool("explain") == Some(true);
-        if !explain && call.fields.element("cursor").is_none() {
-            return Err(Error::failed_to_parse(
-                "The 'cursor' option is required, except for aggregate with the explain argument",
-            ));
-        }
-        let command = parse(call)?;
-        if explain {
-            let explained = ExplainCommand::Aggregate(command);
-            let answer =
-                call.state.backend.explain(&call.context, explained, Verbosity::QueryPlanner).await?;
-            let answer = explain::with_settings(call, answer)?;
-            let own = call.body().to_document();
-            return Ok(Reply::from_document(&explain::complete(call, own, answer)).ok());
-        }
-        check_allowed(call)?;
-        let inputs = authorization::pipeline::inputs(call)?.map(Arc::new);
-        // For `$merge` and `$out`.
-        let bypasses_validator = call.fields.bool("bypassDocumentValidation") == Some(true);
-        let context = OperationContext { inputs, bypasses_validator, ..call.context.clone() };
-        let outcome = call.state.backend.aggregate(&context, command).await?;
-        Ok(first_batch(outcome))
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    check_types(call)?;
+    let explain = call.fields.bool("explain") == Some(true);
+    if !explain && call.fields.element("cursor").is_none() {
+        return Err(Error::failed_to_parse(
+            "The 'cursor' option is required, except for aggregate with the explain argument",
+        ));
     }
-    .boxed()
+    let command = parse(call)?;
+    if explain {
+        let explained = ExplainCommand::Aggregate(command);
+        let answer = call.state.backend.explain(&call.context, explained, Verbosity::QueryPlanner).await?;
+        let answer = explain::with_settings(call, answer)?;
+        let own = call.body().to_document();
+        return Ok(Reply::from_document(&explain::complete(call, own, answer)).ok());
+    }
+    check_allowed(call)?;
+    let inputs = authorization::pipeline::inputs(call)?.map(Arc::new);
+    // For `$merge` and `$out`.
+    let bypasses_validator = call.fields.bool("bypassDocumentValidation") == Some(true);
+    let context = OperationContext { inputs, bypasses_validator, ..call.context.clone() };
+    let outcome = call.state.backend.aggregate(&context, command).await?;
+    Ok(first_batch(outcome))
 }
 
 /// Converts the call to the router's command.

@@ -4,15 +4,13 @@ use access::action;
 use base::{Error, Result};
 use document::Value;
 use document::number::Number;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{CountCommand, ReadSpec};
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
-use crate::fields::{Accepts, COLLATION, ENCRYPTION, Field, MIRRORED, SAMPLE_ID, field, ignored};
-use crate::metrics::LatencyKind;
+use crate::request::fields::{Accepts, COLLATION, ENCRYPTION, Field, MIRRORED, SAMPLE_ID, field, ignored};
 
 const FIELDS: &[Field] = &[
     COLLATION,
@@ -32,17 +30,14 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Read,
     needs: Needs::Collection(action("find")),
     audit: Audit::Data(audited::read),
-    ..Spec::asynchronous("count", "Counts the matching documents.", run)
+    ..Spec::asynchronous("count", "Counts the matching documents.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let matches = call.state.backend.count(&call.context, parse(call)?).await?;
-        let mut reply = Reply::new();
-        reply.count("n", matches);
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let matches = call.state.backend.count(&call.context, parse(call)?).await?;
+    let mut reply = Reply::new();
+    reply.count("n", matches);
+    Ok(reply.ok())
 }
 
 /// Converts the call to the router's command. A negative limit has the same effect as a positive one.

@@ -3,16 +3,16 @@
 use access::action;
 use base::{Code, Error, Result};
 use document::expression::parse_field_path;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{DistinctCommand, ReadSpec};
 
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::query_settings::{allowed_indexes, check_allowed};
 use crate::command::audited;
-use crate::fields::{Accepts, COLLATION, Field, MIRRORED, QUERY_SETTINGS, SAMPLE_ID, field, required};
-use crate::metrics::LatencyKind;
-use crate::query_settings::{allowed_indexes, check_allowed};
+use crate::request::fields::{
+    Accepts, COLLATION, Field, MIRRORED, QUERY_SETTINGS, SAMPLE_ID, field, required,
+};
 
 const DISTINCT_KEY_HAS_NUL: Code = Code(31_032);
 
@@ -33,21 +33,18 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Collection(action("find")),
     transactional: true,
     audit: Audit::Data(audited::read),
-    ..Spec::asynchronous("distinct", "The distinct values of a field.", run)
+    ..Spec::asynchronous("distinct", "The distinct values of a field.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        check_allowed(call)?;
-        let outcome = call.state.backend.distinct(&call.context, parse(call)?).await?;
-        let mut reply = Reply::new();
-        reply.values("values", &outcome.values);
-        if let Some(time) = outcome.read_time {
-            reply.timestamp("atClusterTime", time);
-        }
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    check_allowed(call)?;
+    let outcome = call.state.backend.distinct(&call.context, parse(call)?).await?;
+    let mut reply = Reply::new();
+    reply.values("values", &outcome.values);
+    if let Some(time) = outcome.read_time {
+        reply.timestamp("atClusterTime", time);
     }
-    .boxed()
+    Ok(reply.ok())
 }
 
 /// Converts the call to the router's command.

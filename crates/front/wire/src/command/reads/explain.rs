@@ -3,21 +3,19 @@
 use base::{Code, Error, Result};
 use bson::{Document, doc};
 use document::{DocRef, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::summary::narrow_fields;
 use protocol::reply::Reply;
 use query::explain::{EXPLANATION_BYTES_MAX, shorten};
 use router::command::{ExplainCommand, FindAndModifyCommand, Verbosity, WriteCommand};
 
 use super::{aggregate, count, distinct, find};
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::query_settings::{hash, settings_of, shape_of};
 use crate::command::audited;
 use crate::command::writes::{delete, find_and_modify, update};
 use crate::command::{rules, spec_of};
-use crate::fields::{Accepts, Field, field, missing_field, not_an_enumerator};
-use crate::query_settings::{hash, settings_of, shape_of};
-use crate::summary::narrow_fields;
-use crate::version::MONGODB_VERSION;
+use crate::node::version::MONGODB_VERSION;
+use crate::request::fields::{Accepts, Field, field, missing_field, not_an_enumerator};
 
 const FIELDS: &[Field] = &[field("verbosity", Accepts::String)];
 
@@ -27,26 +25,25 @@ pub(crate) const SPEC: Spec = Spec {
     reads_snapshots: true,
     needs: Needs::Rule(rules::explain),
     audit: Audit::Data(audited::explain),
-    ..Spec::asynchronous("explain", "The query plan of a command, and its execution statistics.", run)
+    ..Spec::asynchronous("explain", "The query plan of a command, and its execution statistics.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let verbosity = match call.fields.str("verbosity") {
-            Some("queryPlanner") => Verbosity::QueryPlanner,
-            Some("executionStats") => Verbosity::ExecutionStats,
-            None | Some("allPlansExecution") => Verbosity::AllPlansExecution,
-            Some(other) => return Err(not_an_enumerator(other, "explain.verbosity")),
-        };
-        let inner = inner(call)?;
-        let answer = call.state.backend.explain(&call.context, parse(&inner)?, verbosity).await?;
-        let command = match call.target.decode() {
-            Some(Value::Document(command)) => command.to_document(),
-            _ => Document::new(),
-        };
-        Ok(Reply::from_document(&complete(call, command, with_settings(&inner, answer)?)).ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let verbosity = match call.fields.str("verbosity") {
+        Some("queryPlanner") => Verbosity::QueryPlanner,
+        Some("executionStats") => Verbosity::ExecutionStats,
+        None | Some("allPlansExecution") => Verbosity::AllPlansExecution,
+        Some(other) => return Err(not_an_enumerator(other, "explain.verbosity")),
+    };
+    let inner = inner(call)?;
+    let answer = call.state.backend.explain(&call.context, parse(&inner)?, verbosity).await?;
+    let command = match call.target.decode() {
+        Some(Value::Document(command)) => command.to_document(),
+        _ => Document::new(),
+    };
+    Ok(Reply::from_document(&complete(call, command, with_settings(&inner, answer)?)).ok())
 }
 
 /// The explained command.

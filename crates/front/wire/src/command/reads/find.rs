@@ -3,20 +3,18 @@
 use access::action;
 use base::{Error, Result};
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{CursorReply, FindCommand, IndexRange, ReadSpec, Tailable};
 
 use crate::call::{Audit, Call, Needs, OpCounter, Spec};
+use crate::checks::query_settings::{allowed_indexes, check_allowed};
 use crate::command::audited;
-use crate::fields::{
+use crate::request::fields::{
     Accepts, COLLATION, COLLECTION_UUID, ENCRYPTION, Field, MIRRORED, QUERY_SETTINGS, QUERY_STATISTICS,
     REQUEST_RESUME_TOKEN, RESUME_AFTER, RUNTIME_CONSTANTS, SAMPLE_ID, START_AT, Unless, field, ignored,
     refused,
 };
-use crate::metrics::LatencyKind;
-use crate::query_settings::{allowed_indexes, check_allowed};
 
 const FIELDS: &[Field] = &[
     REQUEST_RESUME_TOKEN,
@@ -67,23 +65,20 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Collection(action("find")),
     transactional: true,
     audit: Audit::Data(audited::read),
-    ..Spec::asynchronous("find", "Finds documents by a filter.", run)
+    ..Spec::asynchronous("find", "Finds documents by a filter.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        check_allowed(call)?;
-        let (state, command) = (call.state, parse(call)?);
-        if !call.fields.value("noCursorTimeout").is_some_and(|keeps| protocol::value::is_truthy(&keeps)) {
-            return Ok(first_batch(state.backend.find(&call.context, command).await?));
-        }
-        if let Some(session) = call.context.session {
-            state.cursor_sessions.add(session, state.clock.monotonic())?;
-        }
-        let context = Box::new(router::OperationContext { keeps_cursor: true, ..call.context.clone() });
-        Ok(first_batch(state.backend.find(&context, command).await?))
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    check_allowed(call)?;
+    let (state, command) = (call.state, parse(call)?);
+    if !call.fields.value("noCursorTimeout").is_some_and(|keeps| protocol::value::is_truthy(&keeps)) {
+        return Ok(first_batch(state.backend.find(&call.context, command).await?));
     }
-    .boxed()
+    if let Some(session) = call.context.session {
+        state.cursor_sessions.add(session, state.clock.monotonic())?;
+    }
+    let context = Box::new(router::OperationContext { keeps_cursor: true, ..call.context.clone() });
+    Ok(first_batch(state.backend.find(&context, command).await?))
 }
 
 /// The fields that may be null. MongoDB refuses null for the others, in contrast to other commands.

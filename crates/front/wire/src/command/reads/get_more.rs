@@ -2,17 +2,15 @@
 
 use base::{Error, Result};
 use document::{Kind, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{CursorId, GetMoreCommand};
 
 use crate::call::{Audit, Call, Needs, OpCounter, Spec};
 use crate::command::{audited, rules};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, Field, QUERY_STATISTICS, Unless, field, ignored, missing_field, refused, required,
 };
-use crate::metrics::LatencyKind;
 
 const FIELDS: &[Field] = &[
     field("batchSize", Accepts::Integer),
@@ -30,27 +28,24 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(rules::get_more),
     transactional: true,
     audit: Audit::Data(audited::get_more),
-    ..Spec::asynchronous("getMore", "The next batch of a cursor.", run)
+    ..Spec::asynchronous("getMore", "The next batch of a cursor.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let outcome = call.state.backend.get_more(&call.context, parse(call)?).await?;
-        let mut reply = Reply::new();
-        let id = outcome.cursor.map_or(0, |cursor| cursor.0);
-        reply.cursor(
-            id,
-            &outcome.namespace,
-            "nextBatch",
-            &outcome.batch,
-            outcome.read_time,
-            outcome.resume_token.as_ref(),
-        );
-        reply.streams = outcome.cursor.is_some();
-        reply.memory = outcome.memory;
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let outcome = call.state.backend.get_more(&call.context, parse(call)?).await?;
+    let mut reply = Reply::new();
+    let id = outcome.cursor.map_or(0, |cursor| cursor.0);
+    reply.cursor(
+        id,
+        &outcome.namespace,
+        "nextBatch",
+        &outcome.batch,
+        outcome.read_time,
+        outcome.resume_token.as_ref(),
+    );
+    reply.streams = outcome.cursor.is_some();
+    reply.memory = outcome.memory;
+    Ok(reply.ok())
 }
 
 fn parse(call: &Call<'_>) -> Result<GetMoreCommand> {

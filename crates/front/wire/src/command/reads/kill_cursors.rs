@@ -5,14 +5,12 @@ use std::collections::BTreeSet;
 use base::{Code, Error, Result};
 use bson::Bson;
 use document::{Kind, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::CursorId;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules::may_kill_any_cursor;
-use crate::fields::{Accepts, Field, required};
+use crate::request::fields::{Accepts, Field, required};
 
 const FIELDS: &[Field] = &[required("cursors", Accepts::Array)];
 
@@ -22,41 +20,37 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::SignIn,
     transactional: true,
     audit: Audit::Never,
-    ..Spec::asynchronous("killCursors", "Closes cursors.", run)
+    ..Spec::asynchronous("killCursors", "Closes cursors.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        // Only validated: the ids of cursors are unique.
-        match call.target.decode() {
-            Some(Value::String("")) => {
-                let message = format!("Invalid namespace specified: {}", call.database);
-                return Err(Error::new(Code::INVALID_NAMESPACE, message));
-            }
-            Some(Value::String(_)) => {}
-            other => {
-                let kind = other.map_or(Kind(0), |value| value.kind()).name();
-                return Err(Error::type_mismatch(format!("collection name has invalid type {kind}")));
-            }
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    // Only validated: the ids of cursors are unique.
+    match call.target.decode() {
+        Some(Value::String("")) => {
+            let message = format!("Invalid namespace specified: {}", call.database);
+            return Err(Error::new(Code::INVALID_NAMESPACE, message));
         }
-        let mut missing = cursors(call)?;
-        let may_close =
-            |name: &str| call.authority.as_ref().is_none_or(|authority| may_kill_any_cursor(authority, name));
-        let killed = call.state.backend.kill_cursors(&call.context, &missing, &may_close).await?;
-        // A cursor that is listed twice is not found the second time.
-        let mut found: BTreeSet<i64> = killed.iter().map(|cursor| cursor.0).collect();
-        missing.retain(|asked| !found.remove(&asked.0));
-        let list = |cursors: &[CursorId]| -> Vec<Bson> {
-            cursors.iter().map(|cursor| Bson::Int64(cursor.0)).collect()
-        };
-        let mut reply = Reply::new();
-        reply.values("cursorsKilled", &list(&killed));
-        reply.values("cursorsNotFound", &list(&missing));
-        reply.values("cursorsAlive", &[]);
-        reply.values("cursorsUnknown", &[]);
-        Ok(reply.ok())
+        Some(Value::String(_)) => {}
+        other => {
+            let kind = other.map_or(Kind(0), |value| value.kind()).name();
+            return Err(Error::type_mismatch(format!("collection name has invalid type {kind}")));
+        }
     }
-    .boxed()
+    let mut missing = cursors(call)?;
+    let may_close =
+        |name: &str| call.authority.as_ref().is_none_or(|authority| may_kill_any_cursor(authority, name));
+    let killed = call.state.backend.kill_cursors(&call.context, &missing, &may_close).await?;
+    // A cursor that is listed twice is not found the second time.
+    let mut found: BTreeSet<i64> = killed.iter().map(|cursor| cursor.0).collect();
+    missing.retain(|asked| !found.remove(&asked.0));
+    let list =
+        |cursors: &[CursorId]| -> Vec<Bson> { cursors.iter().map(|cursor| Bson::Int64(cursor.0)).collect() };
+    let mut reply = Reply::new();
+    reply.values("cursorsKilled", &list(&killed));
+    reply.values("cursorsNotFound", &list(&missing));
+    reply.values("cursorsAlive", &[]);
+    reply.values("cursorsUnknown", &[]);
+    Ok(reply.ok())
 }
 
 /// The cursors to close. Like MongoDB, ignores nulls.

@@ -11,17 +11,15 @@ use bson::{Bson, Document, bson, doc};
 use document::pipeline::{PipelineTarget, check_target};
 use document::script::source_of;
 use document::{ArrayRef, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
 use router::OperationContext;
 use router::command::{AggregateCommand, CursorReply, GetMoreCommand, ReadSpec};
 
-use crate::authorization;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, BYPASS_VALIDATION, COLLATION, Field, field, ignored, required};
-use crate::metrics::LatencyKind;
+use crate::checks::authorization;
+use crate::request::fields::{Accepts, BYPASS_VALIDATION, COLLATION, Field, field, ignored, required};
 
 /// The most that an array adds to each of its documents.
 const ELEMENT_BYTES: usize = 9;
@@ -47,7 +45,9 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Read,
     needs: Needs::Rule(is_allowed),
     audit: Audit::Data(accesses),
-    ..Spec::asynchronous("mapReduce", "Groups documents with functions in JavaScript.", run)
+    ..Spec::asynchronous("mapReduce", "Groups documents with functions in JavaScript.", |call| {
+        Box::pin(run(call))
+    })
 };
 
 /// The collection that gets the results.
@@ -70,21 +70,18 @@ impl Output<'_> {
     }
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let bypasses_validator = call.fields.bool("bypassDocumentValidation") == Some(true);
-        let context = OperationContext { bypasses_validator, ..call.context.clone() };
-        let first = call.state.backend.aggregate(&context, parse(call)?).await?;
-        let result = match parse_output(call.fields.value("out"))? {
-            None => return inline(call, first).await,
-            Some(Output { database: None, collection, .. }) => bson!(collection),
-            Some(Output { database: Some(database), collection, .. }) => {
-                bson!({ "db": database, "collection": collection })
-            }
-        };
-        Ok(Reply::from_document(&doc! { "result": result }).ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let bypasses_validator = call.fields.bool("bypassDocumentValidation") == Some(true);
+    let context = OperationContext { bypasses_validator, ..call.context.clone() };
+    let first = call.state.backend.aggregate(&context, parse(call)?).await?;
+    let result = match parse_output(call.fields.value("out"))? {
+        None => return inline(call, first).await,
+        Some(Output { database: None, collection, .. }) => bson!(collection),
+        Some(Output { database: Some(database), collection, .. }) => {
+            bson!({ "db": database, "collection": collection })
+        }
+    };
+    Ok(Reply::from_document(&doc! { "result": result }).ok())
 }
 
 /// The reply with all documents of the cursor.

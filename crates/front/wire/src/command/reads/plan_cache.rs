@@ -9,14 +9,12 @@ use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
 use catalog::CollectionOptions;
 use document::{Collation, DocBuf, DocRef, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use query::plan::{filters, shape_of};
 use query::shape::Shape;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 /// The largest size of all index filters of a collection, in bytes.
 const FILTERS_BYTES_MAX: usize = 64 * 1024;
@@ -42,7 +40,9 @@ pub(crate) const CLEAR: Spec = Spec {
     any_fields: true,
     needs: Needs::Collection(action("planCacheWrite")),
     audit: Audit::Always,
-    ..Spec::asynchronous("planCacheClear", "Does nothing: there is no plan cache.", clear)
+    ..Spec::asynchronous("planCacheClear", "Does nothing: there is no plan cache.", |call| {
+        Box::pin(clear(call))
+    })
 };
 
 pub(crate) const SET_FILTER: Spec = Spec {
@@ -50,7 +50,9 @@ pub(crate) const SET_FILTER: Spec = Spec {
     any_fields: true,
     needs: Needs::Collection(action("planCacheIndexFilter")),
     audit: Audit::Always,
-    ..Spec::asynchronous("planCacheSetFilter", "Restricts reads of one shape to some indexes.", set_filter)
+    ..Spec::asynchronous("planCacheSetFilter", "Restricts reads of one shape to some indexes.", |call| {
+        Box::pin(set_filter(call))
+    })
 };
 
 pub(crate) const CLEAR_FILTERS: Spec = Spec {
@@ -58,79 +60,69 @@ pub(crate) const CLEAR_FILTERS: Spec = Spec {
     any_fields: true,
     needs: Needs::Collection(action("planCacheIndexFilter")),
     audit: Audit::Always,
-    ..Spec::asynchronous("planCacheClearFilters", "Removes index filters of a collection.", clear_filters)
+    ..Spec::asynchronous("planCacheClearFilters", "Removes index filters of a collection.", |call| {
+        Box::pin(clear_filters(call))
+    })
 };
 
 pub(crate) const LIST_FILTERS: Spec = Spec {
     any_fields: true,
     needs: Needs::Collection(action("planCacheIndexFilter")),
     audit: Audit::Never,
-    ..Spec::asynchronous("planCacheListFilters", "Lists the index filters of a collection.", list_filters)
+    ..Spec::asynchronous("planCacheListFilters", "Lists the index filters of a collection.", |call| {
+        Box::pin(list_filters(call))
+    })
 };
 
-fn clear<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        if existing(call).await?.is_some() {
-            // Only validated.
-            given_shape(call)?
-                .map(|given| shape_of(DocRef::Tree(&given), Collation::simple()))
-                .transpose()?;
-        }
-        Ok(Reply::new().ok())
+async fn clear(call: &Call<'_>) -> Result<Reply> {
+    if existing(call).await?.is_some() {
+        // Only validated.
+        given_shape(call)?.map(|given| shape_of(DocRef::Tree(&given), Collation::simple())).transpose()?;
     }
-    .boxed()
+    Ok(Reply::new().ok())
 }
 
-fn set_filter<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        if existing(call).await?.is_none() {
-            return Err(Error::bad_value("no such collection"));
-        }
-        if call.fields.element("query").is_none() {
-            return Err(Error::bad_value("required field query missing"));
-        }
-        let mut filter = given_shape(call)?.unwrap_or_default();
-        filter.insert("indexes", indexes(call)?);
-        change(call, &|stored, default| {
-            let shape = shape_of(DocRef::Tree(&filter), default)?;
-            stored.retain(|other| !has_shape(other, &shape, default));
-            stored.push(filter.clone());
-            Ok(())
-        })
-        .await
+async fn set_filter(call: &Call<'_>) -> Result<Reply> {
+    if existing(call).await?.is_none() {
+        return Err(Error::bad_value("no such collection"));
     }
-    .boxed()
+    if call.fields.element("query").is_none() {
+        return Err(Error::bad_value("required field query missing"));
+    }
+    let mut filter = given_shape(call)?.unwrap_or_default();
+    filter.insert("indexes", indexes(call)?);
+    change(call, &|stored, default| {
+        let shape = shape_of(DocRef::Tree(&filter), default)?;
+        stored.retain(|other| !has_shape(other, &shape, default));
+        stored.push(filter.clone());
+        Ok(())
+    })
+    .await
 }
 
-fn clear_filters<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        if existing(call).await?.is_none() {
-            return Ok(Reply::new().ok());
-        }
-        let given = given_shape(call)?;
-        change(call, &|stored, default| {
-            let Some(given) = &given else {
-                stored.clear();
-                return Ok(());
-            };
-            let shape = shape_of(DocRef::Tree(given), default)?;
-            stored.retain(|other| !has_shape(other, &shape, default));
-            Ok(())
-        })
-        .await
+async fn clear_filters(call: &Call<'_>) -> Result<Reply> {
+    if existing(call).await?.is_none() {
+        return Ok(Reply::new().ok());
     }
-    .boxed()
+    let given = given_shape(call)?;
+    change(call, &|stored, default| {
+        let Some(given) = &given else {
+            stored.clear();
+            return Ok(());
+        };
+        let shape = shape_of(DocRef::Tree(given), default)?;
+        stored.retain(|other| !has_shape(other, &shape, default));
+        Ok(())
+    })
+    .await
 }
 
-fn list_filters<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let options = existing(call).await?.unwrap_or_default();
-        let stored = options.index_filters.as_ref().map(filters).unwrap_or_default();
-        let mut reply = Reply::new();
-        reply.values("filters", &stored.into_iter().map(Bson::Document).collect::<Vec<_>>());
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn list_filters(call: &Call<'_>) -> Result<Reply> {
+    let options = existing(call).await?.unwrap_or_default();
+    let stored = options.index_filters.as_ref().map(filters).unwrap_or_default();
+    let mut reply = Reply::new();
+    reply.values("filters", &stored.into_iter().map(Bson::Document).collect::<Vec<_>>());
+    Ok(reply.ok())
 }
 
 /// The options of the collection. `None` if it does not exist. Fails with `CommandNotSupportedOnView` (166) for a view and for a

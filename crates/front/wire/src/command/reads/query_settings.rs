@@ -1,5 +1,5 @@
 //! `setQuerySettings` and `removeQuerySettings`: restrict the indexes that queries of one shape use, or refuse such queries
-//! (`crate::query_settings`).
+//! (`crate::checks::query_settings`).
 
 use access::action;
 use base::{Code, Error, Result};
@@ -7,16 +7,14 @@ use bson::{Bson, Document, doc};
 use catalog::SettingChange;
 use catalog::settings::QUERY_SETTINGS;
 use document::{DocRef, Kind, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::Hint;
 
 use super::{aggregate, distinct, find};
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::query_settings::{hash, is_by_id, shape_of};
 use crate::command::spec_of;
-use crate::fields::{Accepts, Field, Fields, field, missing_field, required, wrong_type};
-use crate::query_settings::{hash, is_by_id, shape_of};
+use crate::request::fields::{Accepts, Field, Fields, field, missing_field, required, wrong_type};
 
 const NO_QUERY_SHAPE: Code = Code(7_746_402);
 const SETTINGS_ALL_DEFAULT: Code = Code(7_746_604);
@@ -54,7 +52,7 @@ pub(crate) const SET: Spec = Spec {
     ..Spec::asynchronous(
         "setQuerySettings",
         "Restricts the indexes of queries of one shape, or refuses them.",
-        set,
+        |call| Box::pin(set(call)),
     )
 };
 
@@ -62,7 +60,9 @@ pub(crate) const REMOVE: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("querySettings")),
     audit: Audit::Always,
-    ..Spec::asynchronous("removeQuerySettings", "Removes the settings of queries of one shape.", remove)
+    ..Spec::asynchronous("removeQuerySettings", "Removes the settings of queries of one shape.", |call| {
+        Box::pin(remove(call))
+    })
 };
 
 /// The queries that a command is about.
@@ -72,46 +72,40 @@ struct QuerySelector {
     example: Option<(Document, Document)>,
 }
 
-fn set<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let target = target(call)?;
-        let name = format!("{QUERY_SETTINGS}{}", target.hash);
-        let stored = call.state.backend.settings();
-        let mut stored = stored.get(&name).and_then(Bson::as_document).cloned().unwrap_or_default();
-        if let Some((query, shape)) = target.example {
-            if query.get_str("$db").is_ok_and(|database| INTERNAL.contains(&database)) {
-                let message = "setQuerySettings command cannot be used on internal databases";
-                return Err(Error::new(SETTINGS_ON_INTERNAL_DATABASE, message));
-            }
-            if is_by_id(&shape) {
-                let message = "setQuerySettings command cannot be used on find queries eligible for IDHACK";
-                return Err(Error::new(SETTINGS_ON_ID_LOOKUP, message));
-            }
-            stored.insert("representativeQuery", query);
-            stored.insert("debugQueryShape", shape);
+async fn set(call: &Call<'_>) -> Result<Reply> {
+    let target = target(call)?;
+    let name = format!("{QUERY_SETTINGS}{}", target.hash);
+    let stored = call.state.backend.settings();
+    let mut stored = stored.get(&name).and_then(Bson::as_document).cloned().unwrap_or_default();
+    if let Some((query, shape)) = target.example {
+        if query.get_str("$db").is_ok_and(|database| INTERNAL.contains(&database)) {
+            let message = "setQuerySettings command cannot be used on internal databases";
+            return Err(Error::new(SETTINGS_ON_INTERNAL_DATABASE, message));
         }
-        let old = stored.get_document("settings").cloned().unwrap_or_default();
-        let settings = merged(call, &old)?;
-        stored.insert("settings", settings.clone());
-        call.state.change_settings(vec![SettingChange::set(name, stored.clone())?]).await?;
-        let mut answer = doc! { "queryShapeHash": target.hash, "settings": settings };
-        if let Ok(query) = stored.get_document("representativeQuery") {
-            answer.insert("representativeQuery", query.clone());
+        if is_by_id(&shape) {
+            let message = "setQuerySettings command cannot be used on find queries eligible for IDHACK";
+            return Err(Error::new(SETTINGS_ON_ID_LOOKUP, message));
         }
-        Ok(Reply::from_document(&answer).ok())
+        stored.insert("representativeQuery", query);
+        stored.insert("debugQueryShape", shape);
     }
-    .boxed()
+    let old = stored.get_document("settings").cloned().unwrap_or_default();
+    let settings = merged(call, &old)?;
+    stored.insert("settings", settings.clone());
+    call.state.change_settings(vec![SettingChange::set(name, stored.clone())?]).await?;
+    let mut answer = doc! { "queryShapeHash": target.hash, "settings": settings };
+    if let Ok(query) = stored.get_document("representativeQuery") {
+        answer.insert("representativeQuery", query.clone());
+    }
+    Ok(Reply::from_document(&answer).ok())
 }
 
-fn remove<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let name = format!("{QUERY_SETTINGS}{}", target(call)?.hash);
-        if call.state.backend.settings().get(&name).is_some() {
-            call.state.change_settings(vec![SettingChange::reset(name)]).await?;
-        }
-        Ok(Reply::new().ok())
+async fn remove(call: &Call<'_>) -> Result<Reply> {
+    let name = format!("{QUERY_SETTINGS}{}", target(call)?.hash);
+    if call.state.backend.settings().get(&name).is_some() {
+        call.state.change_settings(vec![SettingChange::reset(name)]).await?;
     }
-    .boxed()
+    Ok(Reply::new().ok())
 }
 
 /// Reads the first field: an example of the queries, or the hash of their shape.

@@ -9,15 +9,13 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document};
 use catalog::{IndexSpec, KeyKind};
 use document::{DocBuf, DocRef, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{CursorReply, FindCommand, GetMoreCommand, Hint, IndexRange, ReadSpec};
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
 use crate::command::cluster::full_namespace::full_namespace;
-use crate::fields::{Accepts, Field, field, required};
+use crate::request::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[
     field("force", Accepts::BoolOrNumber),
@@ -35,7 +33,9 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::FullNamespace(action("splitVector")),
     audit: Audit::Data(audited::read_by_full_name),
-    ..Spec::asynchronous("splitVector", "Keys that cut a collection into ranges of equal size.", run)
+    ..Spec::asynchronous("splitVector", "Keys that cut a collection into ranges of equal size.", |call| {
+        Box::pin(run(call))
+    })
 };
 
 const MIB: u64 = 1 << 20;
@@ -44,31 +44,28 @@ const DOCUMENTS_DEFAULT: u64 = 250_000;
 /// Bytes that an element of the reply takes in addition to its key.
 const ELEMENT_BYTES: usize = 10;
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let namespace = full_namespace(call)?;
-        let is_forced = call.fields.bool("force") == Some(true);
-        let size = if is_forced { None } else { Some(chunk_bytes(call)?) };
-        let keys = Keys::new(call, namespace.clone()).await?;
-        let points = call.fields.non_negative("maxSplitPoints")?.filter(|points| *points > 0);
-        let found = match size {
-            Some(size) => {
-                let stats = call.state.backend.collection_stats(&call.context, namespace).await?;
-                let documents = call.fields.non_negative("maxChunkObjects")?.filter(|count| *count > 0);
-                let mean = stats.data_bytes.checked_div(stats.documents).unwrap_or(0).max(1);
-                let step = (size / (2 * mean)).min(documents.unwrap_or(DOCUMENTS_DEFAULT));
-                match stats.data_bytes < size {
-                    true => Vec::new(),
-                    false => keys.cut(step, points.unwrap_or(u64::MAX)).await?.found,
-                }
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let namespace = full_namespace(call)?;
+    let is_forced = call.fields.bool("force") == Some(true);
+    let size = if is_forced { None } else { Some(chunk_bytes(call)?) };
+    let keys = Keys::new(call, namespace.clone()).await?;
+    let points = call.fields.non_negative("maxSplitPoints")?.filter(|points| *points > 0);
+    let found = match size {
+        Some(size) => {
+            let stats = call.state.backend.collection_stats(&call.context, namespace).await?;
+            let documents = call.fields.non_negative("maxChunkObjects")?.filter(|count| *count > 0);
+            let mean = stats.data_bytes.checked_div(stats.documents).unwrap_or(0).max(1);
+            let step = (size / (2 * mean)).min(documents.unwrap_or(DOCUMENTS_DEFAULT));
+            match stats.data_bytes < size {
+                true => Vec::new(),
+                false => keys.cut(step, points.unwrap_or(u64::MAX)).await?.found,
             }
-            None => keys.cut(keys.cut(u64::MAX, 1).await?.passed / 2, 1).await?.found,
-        };
-        let mut reply = Reply::new();
-        reply.documents("splitKeys", &found);
-        Ok(reply.ok())
-    }
-    .boxed()
+        }
+        None => keys.cut(keys.cut(u64::MAX, 1).await?.passed / 2, 1).await?.found,
+    };
+    let mut reply = Reply::new();
+    reply.documents("splitKeys", &found);
+    Ok(reply.ok())
 }
 
 fn chunk_bytes(call: &Call<'_>) -> Result<u64> {

@@ -2,13 +2,11 @@
 
 use base::{Code, Error, Result};
 use bson::Document;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("recoveryToken", Accepts::Object)];
 
@@ -19,7 +17,9 @@ pub(crate) const COMMIT: Spec = Spec {
     api_v1: true,
     needs: Needs::SignIn,
     audit: Audit::When(audited::end_transaction),
-    ..Spec::asynchronous("commitTransaction", "Commits a multi-document transaction.", commit)
+    ..Spec::asynchronous("commitTransaction", "Commits a multi-document transaction.", |call| {
+        Box::pin(commit(call))
+    })
 };
 
 pub(crate) const ABORT: Spec = Spec {
@@ -29,25 +29,21 @@ pub(crate) const ABORT: Spec = Spec {
     api_v1: true,
     needs: Needs::SignIn,
     audit: Audit::When(audited::end_transaction),
-    ..Spec::asynchronous("abortTransaction", "Aborts a multi-document transaction.", abort)
+    ..Spec::asynchronous("abortTransaction", "Aborts a multi-document transaction.", |call| {
+        Box::pin(abort(call))
+    })
 };
 
-fn commit<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let is_first = call.state.backend.is_transaction_open(&call.context);
-        call.client.running.lock().is_first_commit = is_first;
-        call.state.backend.commit_transaction(&call.context, token(call)?.as_ref()).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn commit(call: &Call<'_>) -> Result<Reply> {
+    let is_first = call.state.backend.is_transaction_open(&call.context);
+    call.client.running.lock().is_first_commit = is_first;
+    call.state.backend.commit_transaction(&call.context, token(call)?.as_ref()).await?;
+    Ok(Reply::new().ok())
 }
 
-fn abort<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        call.state.backend.abort_transaction(&call.context, token(call)?.as_ref()).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn abort(call: &Call<'_>) -> Result<Reply> {
+    call.state.backend.abort_transaction(&call.context, token(call)?.as_ref()).await?;
+    Ok(Reply::new().ok())
 }
 
 /// The recovery token. Fails with `CommandFailed` (125) outside of a transaction.

@@ -2,7 +2,7 @@
 //! change.
 //!
 //! Every node describes itself as a router (`mongos`), so drivers distribute their commands over all nodes. With
-//! `--replica-set`, it describes itself as a member of one (`crate::replica_set`). To a driver behind a load balancer it is always a
+//! `--replica-set`, it describes itself as a member of one (`crate::node::replica_set`). To a driver behind a load balancer it is always a
 //! router, with a `serviceId` by which the driver tells the nodes apart.
 
 use std::time::Duration;
@@ -10,21 +10,19 @@ use std::time::Duration;
 use base::limits::{DOCUMENT_BYTES_MAX, MESSAGE_BYTES_MAX, WRITE_BATCH_MAX};
 use base::{Code, Error, Result};
 use document::{DocRef, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::compression::Compressor;
 use protocol::reply::Reply;
 use tracing::debug;
 
-use crate::address_claim::Claim;
-use crate::authentication::handshake;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, ignored};
-use crate::metrics::LatencyKind;
-use crate::removed_node::is_command_line;
-use crate::replica_set::Topology;
-use crate::state::Phase;
-use crate::version::WIRE_VERSION_MAX;
+use crate::checks::authentication::handshake;
+use crate::checks::removed_node::is_command_line;
+use crate::node::address_claim::Claim;
+use crate::node::replica_set::Topology;
+use crate::node::state::Phase;
+use crate::node::version::WIRE_VERSION_MAX;
+use crate::request::fields::{Accepts, Field, field, ignored};
 
 const INCOMPLETE_AWAIT_OPTIONS: Code = Code(31_368);
 
@@ -33,9 +31,9 @@ const LOG_TARGET: &str = "wire::command::hello";
 
 /// The longest time to wait for a topology change, in milliseconds.
 const AWAIT_MS_MAX: u64 = 3_600_000;
-/// How late an impaired node answers, so that drivers prefer even distant nodes (`crate::dismissal`). Far below `connectTimeoutMS`.
+/// How late an impaired node answers, so that drivers prefer even distant nodes (`crate::dispatch::dismissal`). Far below `connectTimeoutMS`.
 const IMPAIRED_DELAY: Duration = Duration::from_millis(300);
-/// How late a stopping node answers a measurement of the round trip (`crate::planned_stop`). It moves a driver's average by a tenth or
+/// How late a stopping node answers a measurement of the round trip (`crate::serving::planned_stop`). It moves a driver's average by a tenth or
 /// a fifth of that. A driver that polls with the manual's `connectTimeoutMS` would take a second for a hung node.
 const STOPPING_DELAY: Duration = Duration::from_millis(500);
 /// The same for a handshake. It counts in full, and an operation may be waiting for it.
@@ -72,35 +70,36 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::None,
     needs: Needs::Nothing,
     audit: Audit::Never,
-    ..Spec::asynchronous("hello", "Describes the server; with `topologyVersion`, waits for a change.", run)
+    ..Spec::asynchronous(
+        "hello",
+        "Describes the server; with `topologyVersion`, waits for a change.",
+        |call| Box::pin(run(call)),
+    )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        note_client(call);
-        if call.fields.bool("loadBalanced") == Some(true) {
-            call.client.set_load_balanced();
-        }
-        let awaited = awaited(call)?;
-        let is_timed = awaited.is_none() && !call.client.is_load_balanced();
-        if let Some(delay) = delay(call).filter(|_| is_timed && is_command_line(call) != Some(true)) {
-            tokio::time::sleep(delay).await;
-        }
-        let topology = match awaited {
-            Some((counter, await_ms)) => wait_for_change(call, counter, await_ms).await,
-            None => call.state.topology(),
-        };
-        if call.state.phase() >= Phase::Quiescing {
-            let message = "The server is in quiesce mode and will shut down";
-            return Err(Error::new(Code::SHUTDOWN_IN_PROGRESS, message));
-        }
-        let sign_in = handshake::reply(call).await?;
-        let mut reply = describe(call, &topology, &sign_in);
-        reply.streams = awaited.is_some() && call.exhaust_allowed;
-        *call.client.streamed_topology.lock() = reply.streams.then_some(topology.counter);
-        Ok(reply)
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    note_client(call);
+    if call.fields.bool("loadBalanced") == Some(true) {
+        call.client.set_load_balanced();
     }
-    .boxed()
+    let awaited = awaited(call)?;
+    let is_timed = awaited.is_none() && !call.client.is_load_balanced();
+    if let Some(delay) = delay(call).filter(|_| is_timed && is_command_line(call) != Some(true)) {
+        tokio::time::sleep(delay).await;
+    }
+    let topology = match awaited {
+        Some((counter, await_ms)) => wait_for_change(call, counter, await_ms).await,
+        None => call.state.topology(),
+    };
+    if call.state.phase() >= Phase::Quiescing {
+        let message = "The server is in quiesce mode and will shut down";
+        return Err(Error::new(Code::SHUTDOWN_IN_PROGRESS, message));
+    }
+    let sign_in = handshake::reply(call).await?;
+    let mut reply = describe(call, &topology, &sign_in);
+    reply.streams = awaited.is_some() && call.exhaust_allowed;
+    *call.client.streamed_topology.lock() = reply.streams.then_some(topology.counter);
+    Ok(reply)
 }
 
 /// How late this node answers, if drivers should prefer others.
@@ -216,7 +215,11 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     }
     reply.fields(sign_in);
     if call.context.session.is_none() {
-        crate::other_cluster::tell_times_in_hello(call, &mut reply, call.fields.value("client").is_some());
+        crate::checks::other_cluster::tell_times_in_hello(
+            call,
+            &mut reply,
+            call.fields.value("client").is_some(),
+        );
     }
     reply.ok()
 }
@@ -248,5 +251,5 @@ fn note_client(call: &Call<'_>) {
         "client metadata"
     );
     *call.client.application.lock() = application;
-    crate::other_cluster::note_driver(call, driver.as_deref().unwrap_or_default());
+    crate::checks::other_cluster::note_driver(call, driver.as_deref().unwrap_or_default());
 }

@@ -3,8 +3,6 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::SessionSelection;
 
@@ -16,17 +14,16 @@ pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Cluster(action("killAnySession")),
     audit: Audit::Always,
-    ..Spec::asynchronous("killAllSessions", "Interrupts the operations of all sessions.", run)
+    ..Spec::asynchronous("killAllSessions", "Interrupts the operations of all sessions.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (users, names_any) = listed::users(call, listed::required_list(call)?)?;
-        // Users who do not exist have no sessions, and an empty selection means all.
-        if !names_any || !users.is_empty() {
-            kill(call, SessionSelection { sessions: Vec::new(), users }).await?;
-        }
-        Ok(Reply::new().ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (users, names_any) = listed::users(call, listed::required_list(call)?)?;
+    // Users who do not exist have no sessions, and an empty selection means all.
+    if !names_any || !users.is_empty() {
+        kill(call, SessionSelection { sessions: Vec::new(), users }).await?;
     }
-    .boxed()
+    Ok(Reply::new().ok())
 }

@@ -4,21 +4,23 @@
 use access::action;
 use base::Result;
 use document::RawDoc;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::SessionSelection;
 
 use super::kill_sessions::kill;
 use super::listed;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, Fields, Unless, field, refused};
+use crate::request::fields::{Accepts, Field, Fields, Unless, field, refused};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Cluster(action("killAnySession")),
     audit: Audit::Always,
-    ..Spec::asynchronous("killAllSessionsByPattern", "Interrupts the operations of selected sessions.", run)
+    ..Spec::asynchronous(
+        "killAllSessionsByPattern",
+        "Interrupts the operations of selected sessions.",
+        |call| Box::pin(run(call)),
+    )
 };
 
 /// The fields of a pattern.
@@ -29,19 +31,16 @@ pub(crate) const PATTERN: &[Field] = &[
     field("users", Accepts::Array),
 ];
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let patterns = listed::documents(call.spec.name, listed::required_list(call)?)?;
-        if patterns.is_empty() {
-            kill(call, SessionSelection::default()).await?;
-        }
-        let selected = patterns.into_iter().map(|pattern| selection(call, pattern));
-        for selection in selected.collect::<Result<Vec<_>>>()?.into_iter().flatten() {
-            kill(call, selection).await?;
-        }
-        Ok(Reply::new().ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let patterns = listed::documents(call.spec.name, listed::required_list(call)?)?;
+    if patterns.is_empty() {
+        kill(call, SessionSelection::default()).await?;
     }
-    .boxed()
+    let selected = patterns.into_iter().map(|pattern| selection(call, pattern));
+    for selection in selected.collect::<Result<Vec<_>>>()?.into_iter().flatten() {
+        kill(call, selection).await?;
+    }
+    Ok(Reply::new().ok())
 }
 
 /// What a pattern selects. `None` if its users do not exist, because an empty selection would mean all sessions.

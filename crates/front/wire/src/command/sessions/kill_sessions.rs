@@ -2,8 +2,6 @@
 //! sessions of the user.
 
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::{ClientRequest, SessionSelection};
 
@@ -15,18 +13,17 @@ pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::SignIn,
     audit: Audit::Always,
-    ..Spec::asynchronous("killSessions", "Interrupts the operations of the given sessions.", run)
+    ..Spec::asynchronous("killSessions", "Interrupts the operations of the given sessions.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let sessions = listed::sessions(call, listed::required_list(call)?)?;
-        // Without a list, the user's own sessions are meant.
-        let users = call.context.user.filter(|_| sessions.is_empty()).into_iter().collect();
-        kill(call, SessionSelection { sessions, users }).await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let sessions = listed::sessions(call, listed::required_list(call)?)?;
+    // Without a list, the user's own sessions are meant.
+    let users = call.context.user.filter(|_| sessions.is_empty()).into_iter().collect();
+    kill(call, SessionSelection { sessions, users }).await?;
+    Ok(Reply::new().ok())
 }
 
 /// Ends sessions whose clients are connected to any node.

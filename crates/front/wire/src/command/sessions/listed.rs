@@ -8,7 +8,7 @@ use catalog::AccessName;
 use document::{ArrayRef, DocRef, Kind, RawDoc, Value};
 
 use crate::call::Call;
-use crate::fields::{Accepts, Field, Fields, field, ignored, missing_field, required, wrong_type};
+use crate::request::fields::{Accepts, Field, Fields, field, ignored, missing_field, required, wrong_type};
 
 /// The fields of a session in a list.
 const SESSION: &[Field] = &[

@@ -2,8 +2,6 @@
 //! time after their write, and cannot be extended.
 
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
@@ -17,17 +15,14 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "refreshSessions",
         "Keeps sessions and their cursors with noCursorTimeout from expiring.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        if let Some(list) = listed::list(call)? {
-            let request = ClientRequest::RefreshSessions(listed::sessions(call, list)?);
-            call.state.backend.client_operations(None, request).await?;
-        }
-        Ok(Reply::new().ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    if let Some(list) = listed::list(call)? {
+        let request = ClientRequest::RefreshSessions(listed::sessions(call, list)?);
+        call.state.backend.client_operations(None, request).await?;
     }
-    .boxed()
+    Ok(Reply::new().ok())
 }

@@ -1,14 +1,12 @@
 //! `authenticate`: signs in with the client's certificate.
 
 use base::{Error, Result};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use protocol::sasl::X509;
 
-use crate::authentication::with_certificate;
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, required};
+use crate::checks::authentication::with_certificate;
+use crate::request::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[required("mechanism", Accepts::String), field("user", Accepts::String)];
 
@@ -17,21 +15,20 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Nothing,
     audit: Audit::Never,
-    ..Spec::asynchronous("authenticate", "Signs in with the client's certificate.", run)
+    ..Spec::asynchronous("authenticate", "Signs in with the client's certificate.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let mechanism = call.fields.str("mechanism").unwrap_or_default();
-        if mechanism != X509 {
-            return Err(Error::bad_value(format!("Unsupported mechanism: {mechanism}")));
-        }
-        let expected = call.fields.str("user");
-        let user = with_certificate(call.state, call.client, call.database, expected).await?;
-        let mut reply = Reply::new();
-        reply.str("dbname", call.database);
-        reply.str("user", &user);
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let mechanism = call.fields.str("mechanism").unwrap_or_default();
+    if mechanism != X509 {
+        return Err(Error::bad_value(format!("Unsupported mechanism: {mechanism}")));
     }
-    .boxed()
+    let expected = call.fields.str("user");
+    let user = with_certificate(call.state, call.client, call.database, expected).await?;
+    let mut reply = Reply::new();
+    reply.str("dbname", call.database);
+    reply.str("user", &user);
+    Ok(reply.ok())
 }

@@ -6,7 +6,7 @@ use catalog::access::{Privilege, role_documents};
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("showPrivileges", Accepts::BoolOrNumber)];
 

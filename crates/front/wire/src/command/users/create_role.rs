@@ -4,14 +4,12 @@ use access::{ActionSet, Authority, Securable, actions, is_builtin};
 use base::{Code, Error, Result};
 use catalog::access::EXTERNAL_DATABASE;
 use catalog::{AccessChange, AccessName, RoleRecord};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::arguments::RoleArguments;
 use super::{change, check_inherits, named, roles_detail};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, required};
+use crate::request::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[
     field("authenticationRestrictions", Accepts::Array),
@@ -24,7 +22,7 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(needs),
     audit: Audit::Always,
-    ..Spec::asynchronous("createRole", "Defines a role.", run)
+    ..Spec::asynchronous("createRole", "Defines a role.", |call| Box::pin(run(call)))
 };
 
 const CREATE: ActionSet = actions("createRole");
@@ -34,26 +32,22 @@ fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     Ok(RoleArguments::may_assign(call, authority)? && may_create)
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let name = named(call)?;
-        check_name(&name)?;
-        let arguments = RoleArguments::read(call, &name)?;
-        let mut role =
-            RoleRecord { privileges: Vec::new(), roles: Vec::new(), restrictions: Vec::new(), name };
-        arguments.apply(&mut role);
-        change(call, roles_detail("role", &role.name, &role.roles), &|access| {
-            if access.roles.contains_key(&role.name) {
-                let message = format!("Role \"{}\" already exists", role.name);
-                return Err(Error::new(Code::ROLE_EXISTS, message));
-            }
-            check_inherits(access, &role.name, &role.roles)?;
-            Ok(AccessChange { roles: vec![role.clone()], ..AccessChange::default() })
-        })
-        .await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let name = named(call)?;
+    check_name(&name)?;
+    let arguments = RoleArguments::read(call, &name)?;
+    let mut role = RoleRecord { privileges: Vec::new(), roles: Vec::new(), restrictions: Vec::new(), name };
+    arguments.apply(&mut role);
+    change(call, roles_detail("role", &role.name, &role.roles), &|access| {
+        if access.roles.contains_key(&role.name) {
+            let message = format!("Role \"{}\" already exists", role.name);
+            return Err(Error::new(Code::ROLE_EXISTS, message));
+        }
+        check_inherits(access, &role.name, &role.roles)?;
+        Ok(AccessChange { roles: vec![role.clone()], ..AccessChange::default() })
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }
 
 fn check_name(name: &AccessName) -> Result<()> {

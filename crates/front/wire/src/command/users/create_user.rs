@@ -5,15 +5,13 @@ use base::{Code, Error, Result};
 use bson::spec::BinarySubtype;
 use catalog::access::{Credentials, EXTERNAL_DATABASE};
 use catalog::{AccessChange, AccessName, UserRecord};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::arguments::{UserArguments, binary};
 use super::password::{given_credentials, imported_credentials};
 use super::{change, given_roles, may_grant, may_restrict, named, roles_detail};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, required};
+use crate::request::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[
     field("authenticationRestrictions", Accepts::Array),
@@ -30,7 +28,7 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(needs),
     audit: Audit::Always,
-    ..Spec::asynchronous("createUser", "Creates a user.", run)
+    ..Spec::asynchronous("createUser", "Creates a user.", |call| Box::pin(run(call)))
 };
 
 const CREATE: ActionSet = actions("createUser");
@@ -41,32 +39,29 @@ fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
         && may_restrict(call, authority))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let name = named(call)?;
-        check_name(&name)?;
-        let mut user = UserRecord {
-            id: binary(BinarySubtype::Uuid, &call.state.new_session_id().0),
-            credentials: credentials(call, &name).await?,
-            roles: Vec::new(),
-            custom_data: None,
-            restrictions: Vec::new(),
-            name,
-        };
-        UserArguments::read(call)?.apply(&mut user);
-        let detail = roles_detail("user", &user.name, &user.roles);
-        change(call, detail, &|access| {
-            if access.users.get(&user.name).is_some_and(|known| known.id != user.id) {
-                let message = format!("User \"{}\" already exists", user.name);
-                return Err(Error::new(Code::USER_EXISTS, message));
-            }
-            roles::check_exist(access, &user.roles)?;
-            Ok(AccessChange { users: vec![user.clone()], ..AccessChange::default() })
-        })
-        .await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let name = named(call)?;
+    check_name(&name)?;
+    let mut user = UserRecord {
+        id: binary(BinarySubtype::Uuid, &call.state.new_session_id().0),
+        credentials: credentials(call, &name).await?,
+        roles: Vec::new(),
+        custom_data: None,
+        restrictions: Vec::new(),
+        name,
+    };
+    UserArguments::read(call)?.apply(&mut user);
+    let detail = roles_detail("user", &user.name, &user.roles);
+    change(call, detail, &|access| {
+        if access.users.get(&user.name).is_some_and(|known| known.id != user.id) {
+            let message = format!("User \"{}\" already exists", user.name);
+            return Err(Error::new(Code::USER_EXISTS, message));
+        }
+        roles::check_exist(access, &user.roles)?;
+        Ok(AccessChange { users: vec![user.clone()], ..AccessChange::default() })
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }
 
 fn check_name(name: &AccessName) -> Result<()> {

@@ -5,8 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use access::{action, is_builtin};
 use base::Result;
 use bson::doc;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{change, remove_roles};
@@ -19,22 +17,19 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "dropAllRolesFromDatabase",
         "Removes all roles that were defined in a database.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let removed = AtomicU64::new(0);
-        change(call, doc! { "db": call.database }, &|access| {
-            let change = remove_roles(access, |role| role.database == call.database && !is_builtin(role));
-            removed.store(change.removed_roles.len() as u64, Ordering::Relaxed);
-            Ok(change)
-        })
-        .await?;
-        let mut reply = Reply::new();
-        reply.count("n", removed.into_inner());
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let removed = AtomicU64::new(0);
+    change(call, doc! { "db": call.database }, &|access| {
+        let change = remove_roles(access, |role| role.database == call.database && !is_builtin(role));
+        removed.store(change.removed_roles.len() as u64, Ordering::Relaxed);
+        Ok(change)
+    })
+    .await?;
+    let mut reply = Reply::new();
+    reply.count("n", removed.into_inner());
+    Ok(reply.ok())
 }

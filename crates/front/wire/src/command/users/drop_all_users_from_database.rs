@@ -6,8 +6,6 @@ use access::action;
 use base::Result;
 use bson::doc;
 use catalog::{AccessChange, AccessName};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::change;
@@ -17,22 +15,21 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Database(action("dropUser")),
     audit: Audit::Always,
-    ..Spec::asynchronous("dropAllUsersFromDatabase", "Removes all users of a database.", run)
+    ..Spec::asynchronous("dropAllUsersFromDatabase", "Removes all users of a database.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let removed = AtomicU64::new(0);
-        change(call, doc! { "db": call.database }, &|access| {
-            let users = access.users.keys().filter(|name| name.database == call.database);
-            let removed_users: Vec<AccessName> = users.cloned().collect();
-            removed.store(removed_users.len() as u64, Ordering::Relaxed);
-            Ok(AccessChange { removed_users, ..AccessChange::default() })
-        })
-        .await?;
-        let mut reply = Reply::new();
-        reply.count("n", removed.into_inner());
-        Ok(reply.ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let removed = AtomicU64::new(0);
+    change(call, doc! { "db": call.database }, &|access| {
+        let users = access.users.keys().filter(|name| name.database == call.database);
+        let removed_users: Vec<AccessName> = users.cloned().collect();
+        removed.store(removed_users.len() as u64, Ordering::Relaxed);
+        Ok(AccessChange { removed_users, ..AccessChange::default() })
+    })
+    .await?;
+    let mut reply = Reply::new();
+    reply.count("n", removed.into_inner());
+    Ok(reply.ok())
 }

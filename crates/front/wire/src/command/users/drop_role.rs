@@ -2,8 +2,6 @@
 
 use access::{action, roles};
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{change, check_not_builtin, name_detail, named, remove_roles};
@@ -13,19 +11,16 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Database(action("dropRole")),
     audit: Audit::Always,
-    ..Spec::asynchronous("dropRole", "Removes a role.", run)
+    ..Spec::asynchronous("dropRole", "Removes a role.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let name = named(call)?;
-        check_not_builtin(&name)?;
-        change(call, name_detail("role", &name), &|access| {
-            roles::check_exist(access, std::slice::from_ref(&name))?;
-            Ok(remove_roles(access, |role| *role == name))
-        })
-        .await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let name = named(call)?;
+    check_not_builtin(&name)?;
+    change(call, name_detail("role", &name), &|access| {
+        roles::check_exist(access, std::slice::from_ref(&name))?;
+        Ok(remove_roles(access, |role| *role == name))
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }

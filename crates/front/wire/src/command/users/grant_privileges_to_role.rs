@@ -2,8 +2,6 @@
 
 use access::{Authority, Privileges};
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::privileges::{PRIVILEGES, check_within, may_grant_privileges, some_privileges};
@@ -15,27 +13,24 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(needs),
     audit: Audit::Always,
-    ..Spec::asynchronous("grantPrivilegesToRole", "Adds privileges to a role.", run)
+    ..Spec::asynchronous("grantPrivilegesToRole", "Adds privileges to a role.", |call| Box::pin(run(call)))
 };
 
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     Ok(may_grant_privileges(authority, &some_privileges(call)?))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (name, granted) = (named(call)?, some_privileges(call)?);
-        check_within(&name, &granted)?;
-        change(call, name_detail("role", &name), &|access| {
-            change_role(access, &name, |role| {
-                let mut privileges = Privileges::default();
-                role.privileges.iter().chain(&granted).for_each(|privilege| privileges.add_stored(privilege));
-                role.privileges = privileges.list();
-                Ok(())
-            })
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (name, granted) = (named(call)?, some_privileges(call)?);
+    check_within(&name, &granted)?;
+    change(call, name_detail("role", &name), &|access| {
+        change_role(access, &name, |role| {
+            let mut privileges = Privileges::default();
+            role.privileges.iter().chain(&granted).for_each(|privilege| privileges.add_stored(privilege));
+            role.privileges = privileges.list();
+            Ok(())
         })
-        .await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }

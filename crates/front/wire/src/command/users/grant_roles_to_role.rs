@@ -2,8 +2,6 @@
 
 use access::Authority;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{ROLES, change, change_role, check_inherits, may_grant, named, roles_detail, some_roles};
@@ -14,26 +12,23 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(needs),
     audit: Audit::Always,
-    ..Spec::asynchronous("grantRolesToRole", "Lets a role inherit others.", run)
+    ..Spec::asynchronous("grantRolesToRole", "Lets a role inherit others.", |call| Box::pin(run(call)))
 };
 
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     Ok(may_grant(authority, &some_roles(call)?))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (name, granted) = (named(call)?, some_roles(call)?);
-        change(call, roles_detail("role", &name, &granted), &|access| {
-            change_role(access, &name, |role| {
-                check_inherits(access, &name, &granted)?;
-                role.roles.retain(|role| !granted.contains(role));
-                role.roles.extend(granted.iter().cloned());
-                Ok(())
-            })
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (name, granted) = (named(call)?, some_roles(call)?);
+    change(call, roles_detail("role", &name, &granted), &|access| {
+        change_role(access, &name, |role| {
+            check_inherits(access, &name, &granted)?;
+            role.roles.retain(|role| !granted.contains(role));
+            role.roles.extend(granted.iter().cloned());
+            Ok(())
         })
-        .await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }

@@ -2,8 +2,6 @@
 
 use access::action;
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
@@ -14,14 +12,11 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::asynchronous(
         "invalidateUserCache",
         "Waits until the node knows the current users and roles.",
-        run,
+        |call| Box::pin(run(call)),
     )
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        call.state.backend.current_access().await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    call.state.backend.current_access().await?;
+    Ok(Reply::new().ok())
 }

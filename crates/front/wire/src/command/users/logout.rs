@@ -3,8 +3,8 @@
 use base::Result;
 use protocol::reply::Reply;
 
-use crate::authentication;
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::checks::authentication;
 
 pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Nothing,

@@ -40,9 +40,9 @@ use catalog::access::role_documents;
 use catalog::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
 use document::{Kind, Value};
 
-use crate::audit;
 use crate::call::Call;
-use crate::fields::{Accepts, Field, required, wrong_type};
+use crate::checks::audit;
+use crate::request::fields::{Accepts, Field, required, wrong_type};
 
 /// The argument of the commands that grant or revoke roles.
 const ROLES: &[Field] = &[required("roles", Accepts::Array)];

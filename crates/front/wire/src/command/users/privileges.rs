@@ -9,7 +9,7 @@ use protocol::value::is_truthy;
 
 use super::GRANT;
 use crate::call::Call;
-use crate::fields::{Accepts, Field, required};
+use crate::request::fields::{Accepts, Field, required};
 
 /// The argument of the commands that grant or revoke privileges.
 pub(super) const PRIVILEGES: &[Field] = &[required("privileges", Accepts::Array)];

@@ -7,7 +7,7 @@ use catalog::access::Restriction;
 use document::{DocRef, Value};
 
 use crate::call::Call;
-use crate::fields::{Accepts, Field, Fields, field};
+use crate::request::fields::{Accepts, Field, Fields, field};
 
 const FIELDS: &[Field] = &[field("clientSource", Accepts::Array), field("serverAddress", Accepts::Array)];
 

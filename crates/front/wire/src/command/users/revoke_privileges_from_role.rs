@@ -3,8 +3,6 @@
 
 use access::{Privileges, action};
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::privileges::{PRIVILEGES, some_privileges};
@@ -16,23 +14,22 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Database(action("revokeRole")),
     audit: Audit::Always,
-    ..Spec::asynchronous("revokePrivilegesFromRole", "Removes privileges from a role.", run)
+    ..Spec::asynchronous("revokePrivilegesFromRole", "Removes privileges from a role.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (name, revoked) = (named(call)?, some_privileges(call)?);
-        change(call, name_detail("role", &name), &|access| {
-            change_role(access, &name, |role| {
-                let mut privileges = Privileges::default();
-                role.privileges.iter().for_each(|privilege| privileges.add_stored(privilege));
-                revoked.iter().for_each(|privilege| privileges.remove_stored(privilege));
-                role.privileges = privileges.list();
-                Ok(())
-            })
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (name, revoked) = (named(call)?, some_privileges(call)?);
+    change(call, name_detail("role", &name), &|access| {
+        change_role(access, &name, |role| {
+            let mut privileges = Privileges::default();
+            role.privileges.iter().for_each(|privilege| privileges.add_stored(privilege));
+            revoked.iter().for_each(|privilege| privileges.remove_stored(privilege));
+            role.privileges = privileges.list();
+            Ok(())
         })
-        .await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }

@@ -2,8 +2,6 @@
 
 use access::{Authority, roles};
 use base::Result;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{ROLES, change, change_user_roles, may_revoke, named, roles_detail, some_roles};
@@ -14,22 +12,19 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(needs),
     audit: Audit::Always,
-    ..Spec::asynchronous("revokeRolesFromUser", "Takes roles from a user.", run)
+    ..Spec::asynchronous("revokeRolesFromUser", "Takes roles from a user.", |call| Box::pin(run(call)))
 };
 
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     Ok(may_revoke(authority, &some_roles(call)?))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (name, revoked) = (named(call)?, some_roles(call)?);
-        change(call, roles_detail("user", &name, &revoked), &|access| {
-            roles::check_exist(access, &revoked)?;
-            change_user_roles(access, &name, |roles| roles.retain(|role| !revoked.contains(role)))
-        })
-        .await?;
-        Ok(Reply::new().ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (name, revoked) = (named(call)?, some_roles(call)?);
+    change(call, roles_detail("user", &name, &revoked), &|access| {
+        roles::check_exist(access, &revoked)?;
+        change_user_roles(access, &name, |roles| roles.retain(|role| !revoked.contains(role)))
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }

@@ -8,15 +8,13 @@ use bson::{Bson, Document, doc};
 use catalog::access::{Privilege, restriction_documents, role_documents};
 use catalog::{Access, AccessName, RoleRecord};
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
 
 use super::users_info::inherited_restrictions;
 use super::{role_name, sorted};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     field("showAuthenticationRestrictions", Accepts::BoolOrNumber),
@@ -28,7 +26,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Rule(needs),
     audit: Audit::Never,
-    ..Spec::asynchronous("rolesInfo", "Describes roles.", run)
+    ..Spec::asynchronous("rolesInfo", "Describes roles.", |call| Box::pin(run(call)))
 };
 
 /// The roles that the command names, or `None` for all of its database.
@@ -81,30 +79,27 @@ impl Shown {
     }
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (asked, shown) = (asked(call)?, Shown::read(call)?);
-        let access = call.state.backend.current_access().await?;
-        let mut reply = Reply::new();
-        if shown == Shown::UserFragment {
-            let Some(names) = asked else {
-                let message = "Cannot get user fragment for all roles in a database";
-                return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-            };
-            reply.value("userFragment", &Bson::Document(user_fragment(&access, &names)));
-            return Ok(reply.ok());
-        }
-        let exists = |name: &AccessName| is_builtin(name) || access.roles.contains_key(name);
-        let names = match asked {
-            Some(names) => names.into_iter().filter(exists).collect(),
-            None => names_in(call, &access),
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (asked, shown) = (asked(call)?, Shown::read(call)?);
+    let access = call.state.backend.current_access().await?;
+    let mut reply = Reply::new();
+    if shown == Shown::UserFragment {
+        let Some(names) = asked else {
+            let message = "Cannot get user fragment for all roles in a database";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         };
-        let restrictions = call.fields.bool("showAuthenticationRestrictions") == Some(true);
-        let describe = |name| Bson::Document(describe(&access, name, shown, restrictions));
-        reply.values("roles", &names.iter().map(describe).collect::<Vec<_>>());
-        Ok(reply.ok())
+        reply.value("userFragment", &Bson::Document(user_fragment(&access, &names)));
+        return Ok(reply.ok());
     }
-    .boxed()
+    let exists = |name: &AccessName| is_builtin(name) || access.roles.contains_key(name);
+    let names = match asked {
+        Some(names) => names.into_iter().filter(exists).collect(),
+        None => names_in(call, &access),
+    };
+    let restrictions = call.fields.bool("showAuthenticationRestrictions") == Some(true);
+    let describe = |name| Bson::Document(describe(&access, name, shown, restrictions));
+    reply.values("roles", &names.iter().map(describe).collect::<Vec<_>>());
+    Ok(reply.ok())
 }
 
 /// The roles of the command's database.

@@ -3,13 +3,11 @@
 use access::conversation::{Payload, Start};
 use base::{Error, Result};
 use document::{RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::authentication::{conversation, current_access};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field, ignored, required};
+use crate::checks::authentication::{conversation, current_access};
+use crate::request::fields::{Accepts, Field, field, ignored, required};
 
 const FIELDS: &[Field] = &[
     ignored("autoAuthorize", Accepts::Any, "every user who signs in has its roles"),
@@ -23,23 +21,22 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Nothing,
     audit: Audit::Never,
-    ..Spec::asynchronous("saslStart", "Begins to sign in with a password or a token.", run)
+    ..Spec::asynchronous("saslStart", "Begins to sign in with a password or a token.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let start = Start {
-            database: call.database,
-            mechanism: call.fields.str("mechanism").unwrap_or_default(),
-            payload: Payload::read(call.fields.value("payload"))?,
-            skips_last_message: skips_last_message(call)?,
-            is_speculative: false,
-        };
-        let access = current_access(call.state).await;
-        let fields = conversation::start(call.state, call.client, &access, start).await?;
-        Ok(Reply::from_document(&fields).ok())
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let start = Start {
+        database: call.database,
+        mechanism: call.fields.str("mechanism").unwrap_or_default(),
+        payload: Payload::read(call.fields.value("payload"))?,
+        skips_last_message: skips_last_message(call)?,
+        is_speculative: false,
+    };
+    let access = current_access(call.state).await;
+    let fields = conversation::start(call.state, call.client, &access, start).await?;
+    Ok(Reply::from_document(&fields).ok())
 }
 
 /// `options: {skipEmptyExchange}`. Like MongoDB, ignores other options.

@@ -3,15 +3,13 @@
 use access::{ActionSet, Authority, Securable, actions, roles};
 use base::{Code, Error, Result};
 use catalog::{AccessChange, UserRecord};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::arguments::UserArguments;
 use super::password::{given_credentials, given_mechanisms, restricted_to};
 use super::{change, given_roles, may_grant, may_restrict, may_revoke_all, name_detail, named};
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     field("authenticationRestrictions", Accepts::Array),
@@ -27,7 +25,7 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Rule(needs),
     audit: Audit::Always,
-    ..Spec::asynchronous("updateUser", "Changes a user.", run)
+    ..Spec::asynchronous("updateUser", "Changes a user.", |call| Box::pin(run(call)))
 };
 
 const CHANGE_PASSWORD: ActionSet = actions("changePassword");
@@ -50,33 +48,30 @@ fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
         && may_restrict(call, authority))
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let name = named(call)?;
-        let changed = ["authenticationRestrictions", "customData", "mechanisms", "pwd", "roles"];
-        if !changed.iter().any(|name| call.fields.element(name).is_some()) {
-            return Err(Error::bad_value("Must specify at least one field to update in updateUser"));
-        }
-        let credentials = given_credentials(call, &name).await?;
-        let (mechanisms, arguments) = (given_mechanisms(call)?, UserArguments::read(call)?);
-        change(call, name_detail("user", &name), &|access| {
-            let found = access.users.get(&name);
-            let found =
-                found.ok_or_else(|| Error::new(Code::USER_NOT_FOUND, format!("User {name} not found")))?;
-            roles::check_exist(access, arguments.roles.as_deref().unwrap_or_default())?;
-            let mut user = UserRecord::clone(found);
-            match (&credentials, &mechanisms) {
-                (Some(credentials), _) => user.credentials = credentials.clone(),
-                (None, Some(mechanisms)) => {
-                    user.credentials = restricted_to(&user.credentials, mechanisms)?;
-                }
-                (None, None) => {}
-            }
-            arguments.apply(&mut user);
-            Ok(AccessChange { users: vec![user], ..AccessChange::default() })
-        })
-        .await?;
-        Ok(Reply::new().ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let name = named(call)?;
+    let changed = ["authenticationRestrictions", "customData", "mechanisms", "pwd", "roles"];
+    if !changed.iter().any(|name| call.fields.element(name).is_some()) {
+        return Err(Error::bad_value("Must specify at least one field to update in updateUser"));
     }
-    .boxed()
+    let credentials = given_credentials(call, &name).await?;
+    let (mechanisms, arguments) = (given_mechanisms(call)?, UserArguments::read(call)?);
+    change(call, name_detail("user", &name), &|access| {
+        let found = access.users.get(&name);
+        let found =
+            found.ok_or_else(|| Error::new(Code::USER_NOT_FOUND, format!("User {name} not found")))?;
+        roles::check_exist(access, arguments.roles.as_deref().unwrap_or_default())?;
+        let mut user = UserRecord::clone(found);
+        match (&credentials, &mechanisms) {
+            (Some(credentials), _) => user.credentials = credentials.clone(),
+            (None, Some(mechanisms)) => {
+                user.credentials = restricted_to(&user.credentials, mechanisms)?;
+            }
+            (None, None) => {}
+        }
+        arguments.apply(&mut user);
+        Ok(AccessChange { users: vec![user], ..AccessChange::default() })
+    })
+    .await?;
+    Ok(Reply::new().ok())
 }

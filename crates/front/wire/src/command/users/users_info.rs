@@ -9,8 +9,6 @@ use bson::{Bson, Document, doc};
 use catalog::access::{Privilege, restriction_documents, role_documents};
 use catalog::{Access, AccessName, UserRecord};
 use document::Value;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
 
@@ -18,7 +16,7 @@ use super::password::mechanisms_of;
 use super::{sorted, user_name};
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::{matches, parse_filter};
-use crate::fields::{Accepts, Field, field};
+use crate::request::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     field("filter", Accepts::Object),
@@ -32,7 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Rule(needs),
     audit: Audit::When(|call| call.fields.bool("showCredentials") == Some(true)),
-    ..Spec::asynchronous("usersInfo", "Describes users.", run)
+    ..Spec::asynchronous("usersInfo", "Describes users.", |call| Box::pin(run(call)))
 };
 
 /// The users that the command is about.
@@ -84,32 +82,29 @@ fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     })
 }
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let (asked, filter) = (Asked::read(call)?, parse_filter(call)?);
-        let shows_details =
-            ["showPrivileges", "showAuthenticationRestrictions"].iter().any(|name| shows(call, name));
-        if shows_details && (filter.is_some() || !matches!(asked, Asked::Named(_))) {
-            let message = "Privilege or restriction details require exact-match usersInfo queries";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        let access = call.state.backend.current_access().await?;
-        let chosen = access.users.values().filter(|user| asked.includes(&user.name, call.database));
-        let mut users: Vec<Bson> = Vec::new();
-        for user in sorted(chosen.map(Arc::clone), |user: &UserRecord| &user.name) {
-            let mut described = describe(call, &user);
-            if shows_details {
-                described.extend(details(&access, &user));
-            }
-            if matches(call, &filter, &described)? {
-                users.push(Bson::Document(described));
-            }
-        }
-        let mut reply = Reply::new();
-        reply.values("users", &users);
-        Ok(reply.ok())
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let (asked, filter) = (Asked::read(call)?, parse_filter(call)?);
+    let shows_details =
+        ["showPrivileges", "showAuthenticationRestrictions"].iter().any(|name| shows(call, name));
+    if shows_details && (filter.is_some() || !matches!(asked, Asked::Named(_))) {
+        let message = "Privilege or restriction details require exact-match usersInfo queries";
+        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
     }
-    .boxed()
+    let access = call.state.backend.current_access().await?;
+    let chosen = access.users.values().filter(|user| asked.includes(&user.name, call.database));
+    let mut users: Vec<Bson> = Vec::new();
+    for user in sorted(chosen.map(Arc::clone), |user: &UserRecord| &user.name) {
+        let mut described = describe(call, &user);
+        if shows_details {
+            described.extend(details(&access, &user));
+        }
+        if matches(call, &filter, &described)? {
+            users.push(Bson::Document(described));
+        }
+    }
+    let mut reply = Reply::new();
+    reply.values("users", &users);
+    Ok(reply.ok())
 }
 
 fn shows(call: &Call<'_>, name: &str) -> bool {

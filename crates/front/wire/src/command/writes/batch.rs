@@ -92,7 +92,7 @@ fn count_errors(call: &Call<'_>, errors: &[(usize, Error)]) {
     let collection = call.target.decode().and_then(|target| target.as_str()).unwrap_or_default();
     let (namespace, now) = (format!("{}.{collection}", call.database), call.state.clock.monotonic());
     for run in errors.chunk_by(|(_, one), (_, next)| one.code == next.code) {
-        call.state.profiler.errors.record(now, call.spec.name, &namespace, run[0].1.code, run.len());
+        call.state.monitor.profiler.errors.record(now, call.spec.name, &namespace, run[0].1.code, run.len());
     }
 }
 

@@ -2,20 +2,18 @@
 
 use base::{Error, Result};
 use document::DocBuf;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{ReadSpec, WriteCommand, WriteStatement};
 
 use super::batch::{check_batch_size, check_retryable, write_reply};
 use crate::call::{Audit, Call, Needs, OpCounter, Spec, hint_of, share};
 use crate::command::{audited, rules};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLATION, COLLECTION_UUID, ENCRYPTION, Field,
     Fields, ORIGINAL_COLLATION, ORIGINAL_QUERY, RUNTIME_CONSTANTS, SAMPLE_ID, STATEMENT_IDS, TIME_SERIES,
     collation_of, field, required,
 };
-use crate::metrics::LatencyKind;
 
 const FIELDS: &[Field] = &[
     ORIGINAL_COLLATION,
@@ -50,18 +48,15 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(rules::delete),
     transactional: true,
     audit: Audit::Data(audited::write),
-    ..Spec::asynchronous("delete", "Deletes documents from a collection.", run)
+    ..Spec::asynchronous("delete", "Deletes documents from a collection.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let command = parse(call)?;
-        check_retryable(call, command.statements.iter().any(WriteStatement::is_multi), "limit=0")?;
-        call.state.metrics.operations.delete.add(command.statements.len() as u64);
-        let outcome = call.state.backend.write(&call.context, command).await?;
-        Ok(write_reply(call, &outcome, false))
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let command = parse(call)?;
+    check_retryable(call, command.statements.iter().any(WriteStatement::is_multi), "limit=0")?;
+    call.state.metrics.operations.delete.add(command.statements.len() as u64);
+    let outcome = call.state.backend.write(&call.context, command).await?;
+    Ok(write_reply(call, &outcome, false))
 }
 
 /// Converts the call to the router's command.
@@ -73,7 +68,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<WriteCommand> {
     Ok(WriteCommand {
         statement_ids: call.statement_ids(documents.len())?,
         ordered: call.fields.bool("ordered").unwrap_or(true),
-        counts: documents.len() > 1 && call.state.profiler.concerns_all(),
+        counts: documents.len() > 1 && call.state.monitor.profiler.concerns_all(),
         ..WriteCommand::new(call.namespace()?, statements.collect::<Result<_>>()?)
     })
 }

@@ -1,8 +1,7 @@
 //! `findAndModify`: updates or deletes one document and returns it.
 
 use base::{Error, Result};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{
     FindAndModifyCommand, FindAndModifyReply, ReadSpec, UpdateSpec, UpdateStatement, WriteStatement,
@@ -11,11 +10,10 @@ use router::command::{
 use super::update::{array_filters, update_spec};
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::{audited, rules};
-use crate::fields::{
+use crate::request::fields::{
     ALLOW_SHARD_KEY_UPDATES, Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLATION, ENCRYPTION,
     Field, ORIGINAL_COLLATION, ORIGINAL_QUERY, RUNTIME_CONSTANTS, SAMPLE_ID, TIME_SERIES, field, ignored,
 };
-use crate::metrics::LatencyKind;
 
 const ONE_DOCUMENT: &str = "the command returns at most one document";
 
@@ -54,15 +52,14 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(rules::find_and_modify),
     transactional: true,
     audit: Audit::Data(audited::find_and_modify),
-    ..Spec::asynchronous("findAndModify", "Updates or deletes one document and returns it.", run)
+    ..Spec::asynchronous("findAndModify", "Updates or deletes one document and returns it.", |call| {
+        Box::pin(run(call))
+    })
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let outcome = call.state.backend.find_and_modify(&call.context, parse(call)?).await?;
-        Ok(reply(call, &outcome))
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let outcome = call.state.backend.find_and_modify(&call.context, parse(call)?).await?;
+    Ok(reply(call, &outcome))
 }
 
 /// Converts the call to the router's command.

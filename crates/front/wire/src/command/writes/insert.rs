@@ -7,8 +7,7 @@ use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, Result};
 use bytes::{BufMut, BytesMut};
 use document::DocBuf;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{WriteCommand, WriteReply, WriteStatement};
 
@@ -17,11 +16,10 @@ use super::empty_timestamps::{fill_in_inserts, is_empty_timestamp};
 use super::insert_buckets;
 use crate::call::{Audit, Call, Needs, OpCounter, Spec};
 use crate::command::{audited, rules};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLECTION_UUID, ENCRYPTION, Field,
     ORIGINAL_COLLATION, ORIGINAL_QUERY, STATEMENT_IDS, TIME_SERIES, field, required,
 };
-use crate::metrics::LatencyKind;
 
 const FIELDS: &[Field] = &[
     ORIGINAL_COLLATION,
@@ -47,29 +45,26 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(rules::insert),
     transactional: true,
     audit: Audit::Data(audited::write),
-    ..Spec::asynchronous("insert", "Inserts documents into a collection.", run)
+    ..Spec::asynchronous("insert", "Inserts documents into a collection.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let prepared = prepare(call)?;
-        call.state.metrics.operations.insert.add(prepared.command.statements.len() as u64);
-        let Prepared { mut command, positions, refusals, has_empty_timestamps, _copies } = prepared;
-        if has_empty_timestamps {
-            Box::pin(fill_in_inserts(call, &mut command)).await?;
-        }
-        let ordered = command.ordered;
-        let outcome = if command.statements.is_empty() {
-            WriteReply::default()
-        } else {
-            match call.state.backend.write(&call.context, command).await {
-                Ok(outcome) => outcome,
-                Err(error) => return Box::pin(insert_buckets::after_error(call, error)).await,
-            }
-        };
-        Ok(write_reply(call, &merge(outcome, ordered, &positions, refusals), false))
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let prepared = prepare(call)?;
+    call.state.metrics.operations.insert.add(prepared.command.statements.len() as u64);
+    let Prepared { mut command, positions, refusals, has_empty_timestamps, _copies } = prepared;
+    if has_empty_timestamps {
+        Box::pin(fill_in_inserts(call, &mut command)).await?;
     }
-    .boxed()
+    let ordered = command.ordered;
+    let outcome = if command.statements.is_empty() {
+        WriteReply::default()
+    } else {
+        match call.state.backend.write(&call.context, command).await {
+            Ok(outcome) => outcome,
+            Err(error) => return Box::pin(insert_buckets::after_error(call, error)).await,
+        }
+    };
+    Ok(write_reply(call, &merge(outcome, ordered, &positions, refusals), false))
 }
 
 /// An insert without the documents that were refused.

@@ -4,8 +4,7 @@ use base::{Code, Error, Result};
 use bytes::Bytes;
 use document::pipeline::check_stage;
 use document::{DocBuf, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use monitoring::usage::LatencyKind;
 use protocol::reply::Reply;
 use router::command::{ReadSpec, UpdateSpec, UpdateStatement, WriteCommand, WriteStatement};
 use router::config_database::CONFIG_DATABASE;
@@ -15,12 +14,11 @@ use super::config_writes;
 use super::empty_timestamps::fill_in_time;
 use crate::call::{Audit, Call, Needs, OpCounter, Spec, hint_of, share};
 use crate::command::{audited, rules};
-use crate::fields::{
+use crate::request::fields::{
     ALLOW_SHARD_KEY_UPDATES, Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLATION, COLLECTION_UUID,
     ENCRYPTION, Field, Fields, ORIGINAL_COLLATION, ORIGINAL_QUERY, RUNTIME_CONSTANTS, SAMPLE_ID,
     STATEMENT_IDS, TIME_SERIES, Unless, collation_of, field, missing_field, refused, required,
 };
-use crate::metrics::LatencyKind;
 
 const CONSTANTS_WITHOUT_PIPELINE: Code = Code(51_198);
 
@@ -64,21 +62,18 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(rules::update),
     transactional: true,
     audit: Audit::Data(audited::write),
-    ..Spec::asynchronous("update", "Updates documents of a collection.", run)
+    ..Spec::asynchronous("update", "Updates documents of a collection.", |call| Box::pin(run(call)))
 };
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let command = parse(call)?;
-        check_retryable(call, command.statements.iter().any(WriteStatement::is_multi), "multi=true")?;
-        call.state.metrics.operations.update.add(command.statements.len() as u64);
-        let outcome = match command.namespace.database == CONFIG_DATABASE {
-            true => config_writes::run(call, &command).await?,
-            false => call.state.backend.write(&call.context, command).await?,
-        };
-        Ok(write_reply(call, &outcome, true))
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let command = parse(call)?;
+    check_retryable(call, command.statements.iter().any(WriteStatement::is_multi), "multi=true")?;
+    call.state.metrics.operations.update.add(command.statements.len() as u64);
+    let outcome = match command.namespace.database == CONFIG_DATABASE {
+        true => config_writes::run(call, &command).await?,
+        false => call.state.backend.write(&call.context, command).await?,
+    };
+    Ok(write_reply(call, &outcome, true))
 }
 
 /// Converts the call to the router's command.
@@ -90,7 +85,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<WriteCommand> {
     Ok(WriteCommand {
         statement_ids: call.statement_ids(documents.len())?,
         ordered: call.fields.bool("ordered").unwrap_or(true),
-        counts: documents.len() > 1 && call.state.profiler.concerns_all(),
+        counts: documents.len() > 1 && call.state.monitor.profiler.concerns_all(),
         ..WriteCommand::new(call.namespace()?, statements.collect::<Result<_>>()?)
     })
 }

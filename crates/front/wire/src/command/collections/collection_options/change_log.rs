@@ -5,7 +5,7 @@ use catalog::CollectionOptions;
 use document::RawDoc;
 
 use crate::call::Call;
-use crate::fields::{Accepts, Field, Fields, required};
+use crate::request::fields::{Accepts, Field, Fields, required};
 
 const IMAGES: &str = "changeStreamPreAndPostImages";
 

@@ -6,7 +6,7 @@ use protocol::value::is_truthy;
 
 use super::{invalid, saturating};
 use crate::call::Call;
-use crate::fields::{Accepts, Field, Fields, field, required, wrong_type};
+use crate::request::fields::{Accepts, Field, Fields, field, required, wrong_type};
 
 const CLUSTERED_NOT_UNIQUE: Code = Code(5_979_700);
 const INVALID_CLUSTERED_INDEX: Code = Code(5_979_703);

@@ -6,7 +6,7 @@ use document::Value;
 
 use super::{invalid, saturating};
 use crate::call::Call;
-use crate::fields::{Accepts, wrong_type};
+use crate::request::fields::{Accepts, wrong_type};
 
 /// `expireAfterSeconds` of `create`. `has_times` tells whether the documents of the collection have times.
 pub(crate) fn expiry(call: &Call<'_>, has_times: bool) -> Result<Option<u64>> {

@@ -19,7 +19,7 @@ pub(crate) use self::expiry::{ExpiryField, expiry};
 pub(crate) use self::storage_engine::{CompressorField, check_storage_engine, compressor};
 pub(crate) use self::time_series::{SPACING, SpacingFields, TIME_SERIES, time_series};
 use crate::call::Call;
-pub(crate) use crate::fields::saturating;
+pub(crate) use crate::request::fields::saturating;
 
 /// Maximum size of a capped collection in bytes.
 const CAPPED_BYTES_MAX: i64 = 1 << 50;

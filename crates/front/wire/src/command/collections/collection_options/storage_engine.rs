@@ -7,7 +7,7 @@ use document::{DocRef, Value};
 
 use super::invalid;
 use crate::call::Call;
-use crate::fields::unknown_field;
+use crate::request::fields::unknown_field;
 
 /// The only engine whose options are accepted.
 const ENGINE: &str = "wiredTiger";

@@ -7,7 +7,7 @@ use protocol::value::is_truthy;
 
 use super::{invalid, saturating};
 use crate::call::Call;
-use crate::fields::{Accepts, Field, Fields, field, required};
+use crate::request::fields::{Accepts, Field, Fields, field, required};
 
 /// The fields of `timeseries` in `create`.
 pub(crate) const TIME_SERIES: &[Field] = &[

@@ -11,8 +11,6 @@ use base::limits::BATCH_BYTES_MAX;
 use base::{Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use document::{DocBuf, RawDoc, Value};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use self::execute::{Executed, Outcome};
@@ -21,11 +19,11 @@ pub(crate) use self::operation::{DELETE, INSERT, Kind, UPDATE, outline};
 use super::batch::{check_batch_size, check_retryable};
 use crate::call::{Audit, Call, Needs, OpCounter, Spec};
 use crate::command::{audited, rules};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, ENCRYPTION, Field, Fields, STATEMENT_IDS,
     TIME_SERIES, Unless, field, refused, required,
 };
-use crate::metrics::LatencyKind;
+use monitoring::usage::LatencyKind;
 
 const FIELDS: &[Field] = &[
     BYPASS_VALIDATION,
@@ -54,34 +52,31 @@ pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Rule(rules::bulk_write),
     transactional: true,
     audit: Audit::Data(audited::bulk_write),
-    ..Spec::asynchronous("bulkWrite", "Writes documents of several collections.", run)
+    ..Spec::asynchronous("bulkWrite", "Writes documents of several collections.", |call| Box::pin(run(call)))
 };
 
 /// The collection to which the cursor with the results belongs.
 const CURSOR_COLLECTION: &str = "$cmd.bulkWrite";
 
-fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
-    async move {
-        let namespaces = namespaces(call)?;
-        let documents = call.documents("ops")?;
-        check_batch_size(documents.len())?;
-        let statement_ids = call.statement_ids(documents.len())?;
-        let variables = call.variables()?;
-        let operations: Vec<Operation> = documents
-            .iter()
-            .enumerate()
-            .map(|(at, document)| Operation::parse(call, (at, document), namespaces.len(), &variables))
-            .collect::<Result<_>>()?;
-        check_retryable(call, operations.iter().any(Operation::is_multi), "multi=true")?;
-        count(call, &operations);
-        let (kinds, targets): (Vec<Kind>, Vec<_>) =
-            operations.iter().map(|operation| (operation.kind, namespaces.get(operation.namespace))).unzip();
-        let ordered = call.fields.bool("ordered").unwrap_or(true);
-        let executed = execute::execute(call, &namespaces, operations, &statement_ids, ordered).await?;
-        count_errors(call, &targets, &executed);
-        reply(call, &kinds, &executed).await
-    }
-    .boxed()
+async fn run(call: &Call<'_>) -> Result<Reply> {
+    let namespaces = namespaces(call)?;
+    let documents = call.documents("ops")?;
+    check_batch_size(documents.len())?;
+    let statement_ids = call.statement_ids(documents.len())?;
+    let variables = call.variables()?;
+    let operations: Vec<Operation> = documents
+        .iter()
+        .enumerate()
+        .map(|(at, document)| Operation::parse(call, (at, document), namespaces.len(), &variables))
+        .collect::<Result<_>>()?;
+    check_retryable(call, operations.iter().any(Operation::is_multi), "multi=true")?;
+    count(call, &operations);
+    let (kinds, targets): (Vec<Kind>, Vec<_>) =
+        operations.iter().map(|operation| (operation.kind, namespaces.get(operation.namespace))).unzip();
+    let ordered = call.fields.bool("ordered").unwrap_or(true);
+    let executed = execute::execute(call, &namespaces, operations, &statement_ids, ordered).await?;
+    count_errors(call, &targets, &executed);
+    reply(call, &kinds, &executed).await
 }
 
 /// The collections in `nsInfo`.
@@ -119,7 +114,13 @@ fn count_errors(call: &Call<'_>, targets: &[Option<&Namespace>], executed: &Exec
     for operation in targets.iter().zip(&executed.outcomes) {
         if let (Some(target), Some(Outcome::Failed(error))) = operation {
             let now = call.state.clock.monotonic();
-            call.state.profiler.errors.record(now, call.spec.name, &target.full_name(), error.code, 1);
+            call.state.monitor.profiler.errors.record(
+                now,
+                call.spec.name,
+                &target.full_name(),
+                error.code,
+                1,
+            );
         }
     }
 }

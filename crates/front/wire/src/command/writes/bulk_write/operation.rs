@@ -11,7 +11,7 @@ use crate::call::{Call, hint_of, share};
 use crate::command::writes::delete::delete_statement;
 use crate::command::writes::insert::{FieldSummary, prepare_document};
 use crate::command::writes::update::{StatementNames, update_statement};
-use crate::fields::{
+use crate::request::fields::{
     Accepts, COLLATION, Field, Fields, SAMPLE_ID, Unless, field, integral, missing_field, refused, required,
     unknown_field,
 };

@@ -1,0 +1,152 @@
+//! The verdicts for typical workloads.
+
+use monitoring::profiler::shape_statistics::tests::workload;
+
+use super::*;
+
+const BY_ID: (usize, &str) = (100, "{find: 'c', filter: {_id: 1}}");
+const BY_USER: (usize, &str) = (100, "{find: 'c', filter: {user: 1}, sort: {at: -1}, limit: 10}");
+
+fn sharded_by(field: &str) -> Layout {
+    Layout {
+        namespace: "shop.c".to_owned(),
+        key: Key { fields: vec![field.to_owned()], pattern: doc! { field: 1 }, unique_ids: false },
+        shards: 6,
+        nodes: 3,
+        unique_keys: vec![vec!["mail".to_owned()]],
+        is_time_series: false,
+        has_collation: false,
+    }
+}
+
+fn report(layout: Layout, commands: &[(usize, &str)]) -> Document {
+    let mut analysis = Analysis::new(layout, &workload(commands));
+    for id in 0..120 {
+        let user = format!("u{}", id % 40);
+        analysis.observe(DocRef::Tree(
+            &doc! { "_id": id, "mail": id, "user": user, "state": id % 2, "day": id % 7, "tags": [id] },
+        ));
+    }
+    analysis.report()
+}
+
+/// The suggested command, or else the summary.
+fn advice(layout: Layout, commands: &[(usize, &str)]) -> String {
+    let report = report(layout, commands);
+    let command = report.get_document("suggestion").and_then(|suggestion| suggestion.get_str("command"));
+    command.or_else(|_| report.get_str("summary")).expect("has a summary").to_owned()
+}
+
+const TO_USER: &str = "psdb reshard shop.c --key '{user: 1}' --unique-ids";
+
+#[test]
+fn the_present_key_has_a_row_with_unique_ids_only_if_these_gain_something() {
+    let rows = |commands: &[(usize, &str)]| {
+        let report = report(sharded_by("user"), commands);
+        let candidates = report.get_array("candidates").expect("listed").iter().filter_map(Bson::as_document);
+        candidates.filter(|candidate| candidate.get_str("keyText").ok() == Some("{user: 1}")).count()
+    };
+    assert_eq!((rows(&[BY_USER]), rows(&[BY_USER, BY_ID])), (1, 2));
+}
+
+#[test]
+fn the_key_is_chosen_for_the_operations_without_a_unique_key() {
+    let commands = [
+        BY_ID,
+        BY_USER,
+        (100, "{find: 'c', filter: {mail: 1}}"),
+        (100, "{update: 'c', updates: [{q: {_id: 1}, u: {$inc: {n: 1}}}]}"),
+        (100, "{update: 'c', updates: [{q: {mail: 1}, u: {$inc: {n: 1}}}]}"),
+        (100, "{insert: 'c'}"),
+    ];
+    let summary = "Reshard by {user: 1}: 100% of the operations would reach one shard, against 83% now.";
+    assert_eq!(report(sharded_by("_id"), &commands).get_str("summary").ok(), Some(summary));
+    let mut followed = sharded_by("user");
+    followed.key.unique_ids = true;
+    assert!(
+        advice(followed, &commands)
+            .ends_with("100% of the operations to one shard. No other key sends more.")
+    );
+    assert_eq!(advice(sharded_by("user"), &commands), TO_USER, "reads by _id need the option");
+}
+
+#[test]
+fn inserts_are_no_evidence_and_hide_none() {
+    let load = (5_000, "{insert: 'c'}");
+    assert!(advice(sharded_by("_id"), &[load, (99, BY_USER.1)]).starts_with("There is too little evidence."));
+    assert_eq!(advice(sharded_by("_id"), &[load, BY_USER]), TO_USER);
+    assert!(advice(sharded_by("_id"), &[BY_ID, (2, BY_USER.1)]).ends_with("worth a reshard."));
+}
+
+#[test]
+fn only_one_value_of_the_key_reaches_one_shard() {
+    for (command, is_targeted) in [
+        ("{count: 'c', query: {$and: [{user: {$eq: 1}}, {at: {$gt: 1}}]}}", true),
+        ("{delete: 'c', deletes: [{q: {user: {$in: [1]}}, limit: 0}]}", true),
+        ("{aggregate: 'c', pipeline: [{$sort: {at: 1}}, {$match: {user: 1, state: 1}}]}", true),
+        ("{aggregate: 'c', pipeline: [{$limit: 1}, {$match: {user: 1}}]}", false),
+        ("{find: 'c', filter: {user: {$in: [1, 2]}}}", false),
+        ("{find: 'c', filter: {user: /a/}}", false),
+        ("{find: 'c', filter: {$or: [{user: 1}, {at: 1}]}}", false),
+        ("{find: 'c', filter: {user: 'a'}, collation: {locale: 'en'}}", false),
+    ] {
+        assert_eq!(advice(sharded_by("_id"), &[(100, command)]) == TO_USER, is_targeted, "{command}");
+    }
+}
+
+#[test]
+fn a_skewed_key_is_not_suggested() {
+    for (filter, end) in [
+        ("state: 1", "but 50% of the documents have the same value."),
+        ("day: 1", "but it has only 7 values."),
+        ("'no.such': 1", "but 100% of the documents lack it."),
+        ("tags: 1", "but documents have arrays in it."),
+        ("state: 1, day: 1", "--key '{day: 1, state: 1}' --unique-ids"),
+    ] {
+        let advice = advice(sharded_by("_id"), &[(100, &format!("{{find: 'c', filter: {{{filter}}}}}"))]);
+        assert!(advice.ends_with(end), "{advice}");
+    }
+    assert_eq!(advice(sharded_by("state"), &[(100, "{find: 'c'}")]), "psdb reshard shop.c --key '{_id: 1}'");
+}
+
+#[test]
+fn one_forbidden_write_rules_a_key_out() {
+    for (update, is_forbidden) in [
+        ("{$set: {user: 1}}, multi: true", true),
+        ("{$rename: {owner: 'user'}}, multi: true", true),
+        ("[{$unset: ['at', 'user']}], multi: true", true),
+        ("[{$replaceWith: '$old'}], multi: true", true),
+        ("{$push: {user: 1}}", true),
+        ("{$set: {user: [1]}}", true),
+        ("{$set: {user: 1}}, multi: false", false),
+        ("{$set: {username: 1}}, multi: true", false),
+        ("[{$set: {at: '$user'}}], multi: true", false),
+    ] {
+        let advice = advice(
+            sharded_by("_id"),
+            &[BY_USER, (1, &format!("{{update: 'c', updates: [{{q: {{}}, u: {update}}}]}}"))],
+        );
+        let end = if is_forbidden { "but it forbids 1 of the observed writes." } else { TO_USER };
+        assert!(advice.ends_with(end), "{update}: {advice}");
+    }
+}
+
+#[test]
+fn a_time_series_keeps_its_rule_for_ids() {
+    let layout = Layout { is_time_series: true, ..sharded_by("_id") };
+    assert_eq!(advice(layout, &[BY_USER]), "psdb reshard shop.c --key '{user: 1}'");
+}
+
+#[test]
+fn odd_names_are_quoted() {
+    let key = doc! { "it's.\"a\"\n": 1 };
+    assert_eq!(protocol::literal::parse_document(&key_text(&key)).ok().as_ref(), Some(&key));
+    assert_eq!(
+        command_line::reshard("a.b `c`", &key, false),
+        r#"psdb reshard 'a.b `c`' --key '{"it'\''s.\"a\"\u000a": 1}'"#
+    );
+    assert_eq!(
+        command_line::reshard("-a.b\n'", &doc! { "a": "hashed" }, false),
+        r#"psdb reshard --key '{a: "hashed"}' -- $'-a.b\n\''"#
+    );
+}
