@@ -75,6 +75,18 @@ fn compression_is_found_by_the_content() {
 }
 
 #[test]
+fn a_file_that_cannot_be_unpacked_is_refused() {
+    let archive = zip(&[("a.tsv", CITIES)], false);
+    let entry = memchr::memmem::find(&archive, b"PK\x01\x02").expect("a directory");
+    // The flags, the method, the checksum, and the position of the file.
+    for (field, words) in [(8, "encrypted"), (10, "Deflate"), (16, "damaged"), (42, "damaged")] {
+        let mut bytes = archive.clone();
+        bytes[entry + field] ^= 1;
+        is_refused("-", bytes, options!(), words);
+    }
+}
+
+#[test]
 fn a_dump_is_read_under_any_name() {
     let one = doc! { "_id": 200 }.to_vec().expect("encodes");
     read("dump.bson", &one).has("{_id: 200}").is_clean();

@@ -233,6 +233,13 @@ fn a_workbook_keeps_text_and_types() {
 }
 
 fn workbook(documents: impl IntoIterator<Item = Document>) -> std::io::Result<Written> {
+    workbook_to(Box::new(std::io::sink()), documents)
+}
+
+fn workbook_to(
+    out: Box<dyn std::io::Write>,
+    documents: impl IntoIterator<Item = Document>,
+) -> std::io::Result<Written> {
     let options = WriteOptions {
         format: Format::Xlsx,
         compression: None,
@@ -241,9 +248,18 @@ fn workbook(documents: impl IntoIterator<Item = Document>) -> std::io::Result<Wr
         flat: false,
         verbatim: false,
     };
-    let mut writer = Writer::new(Box::new(std::io::sink()), options)?;
+    let mut writer = Writer::new(out, options)?;
     documents.into_iter().try_for_each(|document| writer.write(document))?;
     writer.finish()
+}
+
+#[test]
+fn a_full_disk_fails_a_workbook() {
+    for rows in [1, 20_000] {
+        let written =
+            workbook_to(Box::new(std::io::Cursor::new([0; 100])), (0..rows).map(|n| doc! { "n": n }));
+        assert_eq!(written.expect_err("no space").kind(), std::io::ErrorKind::WriteZero);
+    }
 }
 
 #[test]

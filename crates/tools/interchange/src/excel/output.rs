@@ -12,7 +12,7 @@ use protocol::literal::json::{self, Form};
 use super::format::LITERAL_FORMAT;
 use super::style::{DAY_MS, DAYS_MAX, EPOCH_1900};
 use crate::problem::{Tally, excerpt};
-use crate::zip_writer::{ZipFile, ZipWriter};
+use crate::zip_writer::ZipWriter;
 
 /// The limits of Excel. It counts the characters of a cell in UTF-16.
 const ROWS_MAX: u64 = 1 << 20;
@@ -44,7 +44,6 @@ enum CellStyle {
 /// A streaming writer of one `.xlsx` file.
 pub(crate) struct SheetWriter {
     archive: ZipWriter,
-    sheet: ZipFile,
     /// The number of the current row.
     line: u64,
     xml: String,
@@ -81,12 +80,8 @@ impl SheetWriter {
             .iter()
             .enumerate()
             .try_for_each(|(position, name)| SheetWriter::check_column(position, name))?;
-        let mut archive = ZipWriter::default();
-        for (name, content) in fixed_parts() {
-            let mut file = ZipFile::begin(name, out)?;
-            file.write(format!("{DECLARATION}{content}").as_bytes(), out)?;
-            archive.add(&mut file, out)?;
-        }
+        let parts = fixed_parts().map(|(name, content)| (name, format!("{DECLARATION}{content}")));
+        let archive = ZipWriter::new(&parts, "xl/worksheets/sheet1.xml")?;
         // A date in a column of the default width is shown as `###`.
         let xml = format!(
             "{DECLARATION}<worksheet xmlns=\"{SCHEMAS}/spreadsheetml/2006/main\"><sheetViews><sheetView workbookViewId=\"0\">\
@@ -94,10 +89,8 @@ impl SheetWriter {
             <cols><col min=\"1\" max=\"{}\" width=\"20\" customWidth=\"1\"/></cols><sheetData><row r=\"1\">",
             columns.len().max(1)
         );
-        let sheet = ZipFile::begin("xl/worksheets/sheet1.xml", out)?;
         let mut writer = SheetWriter {
             archive,
-            sheet,
             line: 1,
             xml,
             long_numbers: Tally::default(),
@@ -127,8 +120,7 @@ impl SheetWriter {
 
     /// Completes the workbook, and returns a sentence for each kind of value that has become text.
     pub(crate) fn finish(mut self, out: &mut dyn Write) -> io::Result<Vec<String>> {
-        self.sheet.write(b"</sheetData></worksheet>", out)?;
-        self.archive.add(&mut self.sheet, out)?;
+        self.archive.write(b"</sheetData></worksheet>", out)?;
         self.archive.finish(out)?;
         let kinds = [
             ("numbers that a spreadsheet would round or cannot hold", &self.long_numbers),
@@ -141,7 +133,7 @@ impl SheetWriter {
 
     fn end_row(&mut self, out: &mut dyn Write) -> io::Result<()> {
         self.xml.push_str("</row>");
-        self.sheet.write(self.xml.as_bytes(), out)?;
+        self.archive.write(self.xml.as_bytes(), out)?;
         self.xml.clear();
         Ok(())
     }
