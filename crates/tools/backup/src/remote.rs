@@ -35,25 +35,13 @@ impl Source for Client {
     fn hold(&self, report: Report) -> BoxFuture<'_, Result<i64>> {
         let Report { id, location, held, restorable, follows, verified_ms, damage, is_encrypted } = report;
         let time = |time: Timestamp| bson::Timestamp { time: time.seconds, increment: time.counter };
+        let (damaged, damage) = damage.map(|(found, what)| (time(found), format!("{what:.1000}"))).unzip();
         let command = doc! {
             "psdbHold": 1, "id": id, "location": location, "held": time(held), "restorable": restorable.map(time), "follows": follows,
+            "verified": verified_ms.map(bson::DateTime::from_millis), "damaged": damaged, "damage": damage, "encrypted": is_encrypted,
         };
-        let (damaged, damage) = damage.map(|(found, what)| (time(found), format!("{what:.1000}"))).unzip();
-        let mut checked = command.clone();
-        checked.extend(doc! { "verified": verified_ms.map(bson::DateTime::from_millis), "damaged": damaged, "damage": damage });
-        let mut whole = checked.clone();
-        whole.insert("encrypted", is_encrypted);
-        async move {
-            let mut reply = self.run_command("admin", whole).await;
-            // The nodes of earlier releases know fewer fields.
-            for earlier in [checked, command] {
-                if reply.as_ref().is_err_and(|error| error.code() == Some(Code::UNKNOWN_FIELD)) {
-                    reply = self.run_command("admin", earlier).await;
-                }
-            }
-            Ok(reply.map_err(explained)?.get_i64("version").unwrap_or_default())
-        }
-        .boxed()
+        let reply = self.run_command("admin", command);
+        reply.map(|reply| Ok(reply.map_err(explained)?.get_i64("version").unwrap_or_default())).boxed()
     }
 }
 
@@ -94,7 +82,7 @@ pub async fn forget(client: &Client, location: &str) -> Result<()> {
 
 fn explained(error: client::ClientError) -> Error {
     let advice = match error.code() {
-        Some(Code::COMMAND_NOT_FOUND) => "The server is no PSDB, or a release without backups",
+        Some(Code::COMMAND_NOT_FOUND) => "The server is no PSDB",
         Some(Code::UNAUTHORIZED) => "A backup needs a user with the role 'backup'",
         _ => return error.into(),
     };

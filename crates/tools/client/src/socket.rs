@@ -48,7 +48,7 @@ const CLOSED: &str = "the server closed the connection";
 pub(crate) const NO_ANSWER: &str = "the server does not answer";
 
 /// What a server's reply to `hello` says about the server.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ServerDescription {
     /// Whether it accepts writes: it is a router, a primary or a standalone server.
     pub(crate) is_primary: bool,
@@ -60,7 +60,7 @@ pub(crate) struct ServerDescription {
     pub(crate) is_impaired: bool,
     /// Behind a load balancer: the node at the other end.
     pub(crate) service_id: Option<ObjectId>,
-    /// Names the cluster of a PSDB node. Earlier releases name none.
+    /// Names the cluster of a PSDB node.
     pub(crate) cluster_key: Option<i64>,
 }
 
@@ -134,14 +134,6 @@ impl Socket {
             Some(connector) => connector.connect(&host.host, stream).await.map_err(error_text)?,
             None => tls::Stream::Plain(stream),
         };
-        let server = ServerDescription {
-            is_primary: true,
-            has_retryable_writes: false,
-            is_removed: false,
-            is_impaired: false,
-            service_id: None,
-            cluster_key: None,
-        };
         let mut socket = Socket {
             stream,
             buffer: BytesMut::new(),
@@ -150,7 +142,7 @@ impl Socket {
             compressor: None,
             marks_invalid_documents: options.marks_invalid_documents,
             mechanism: Mechanism::Sha256,
-            server,
+            server: ServerDescription::default(),
             opening_time: Duration::ZERO,
         };
         let primary = socket.handshake(options).await?;

@@ -198,9 +198,8 @@ async fn confinement(client: &Client, database: &str) -> Result<Option<(Placemen
     Ok(placement.map(|placement| (placement, is("inherited"))))
 }
 
-/// The last two come from earlier releases.
 fn is_refusal(code: Code) -> bool {
-    matches!(code, Code::ILLEGAL_OPERATION | Code::UNAUTHORIZED | Code::COMMAND_NOT_FOUND)
+    matches!(code, Code::ILLEGAL_OPERATION | Code::UNAUTHORIZED)
 }
 
 /// The databases that do not follow the cluster's placement.

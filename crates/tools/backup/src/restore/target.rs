@@ -142,7 +142,7 @@ impl<'t> RestoreTarget<'t> {
                 Err(error) => return Err(error),
             }
         }
-        if definition.options.contains_key("timeseries") {
+        if self.is_series() {
             // It has got an index, which the original may no longer have had in that form.
             self.run(&self.name.database, doc! { "dropIndexes": &self.temporary, "index": "*" }).await?;
         }
@@ -182,7 +182,7 @@ impl<'t> RestoreTarget<'t> {
             let mut index = stored.spec.to_document();
             // The parameter itself would also change the indexes that are not restored.
             if stored.is_approximate_by_default
-                && self.approximates_by_default().await? == Some(false)
+                && !self.approximates_by_default().await?
                 && let Ok(definition) = index.get_document_mut("definition")
             {
                 definition.insert("approximate", true);
@@ -198,11 +198,10 @@ impl<'t> RestoreTarget<'t> {
         Ok(())
     }
 
-    /// `None` if the cluster's release has only exact vector search.
-    async fn approximates_by_default(&self) -> Result<Option<bool>> {
+    async fn approximates_by_default(&self) -> Result<bool> {
         let parameters =
             self.client.run_command("admin", doc! { "getParameter": "*" }).await.map_err(explained)?;
-        Ok(parameters.get_bool("approximateVectorSearch").ok())
+        Ok(parameters.get_bool("approximateVectorSearch").unwrap_or(false))
     }
 
     pub(super) async fn read_back(&self, expected: &Tally, progress: &Progress) -> Result<Tally> {
