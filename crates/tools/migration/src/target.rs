@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use base::{Code, Namespace};
-use bson::{Document, RawDocumentBuf, Timestamp, doc};
+use bson::{Document, Timestamp, doc};
 use client::{ClientError, ConnectionString};
 use document::DocBuf;
 use futures::{StreamExt, TryStreamExt};
@@ -303,14 +303,12 @@ impl TargetServer {
     async fn write(&self, name: &Namespace, mut command: Document, documents: &[DocBuf]) -> Result<()> {
         command.insert("maxTimeMS", WRITE_TIME_MAX.as_millis() as i64);
         command.insert(BYPASS, true);
-        let invalid = |error: bson::error::Error| {
-            Error::Refused(format!("{name} has a document that is not valid: {error}"))
-        };
-        let body = RawDocumentBuf::try_from(&command).map_err(invalid)?;
-        let raw = |document: &DocBuf| RawDocumentBuf::from_bytes(document.bytes().to_vec()).map_err(invalid);
-        let documents = documents.iter().map(raw).collect::<Result<Vec<_>>>()?;
+        let body = DocBuf::encode(&command).map_err(|error| {
+            Error::Refused(format!("{name} has a document that is not valid: {}", error.message))
+        })?;
+        let documents = documents.iter().map(DocBuf::as_raw).collect();
         self.unanswered.update(|count| count + 1);
-        let written = self.server.client.run_raw(&name.database, &body, &documents).await;
+        let written = self.server.client.run_borrowed(&name.database, body.as_raw(), documents).await;
         if matches!(written, Ok(_) | Err(ClientError::Refused(_))) {
             self.unanswered.update(|count| count.saturating_sub(1));
         }
