@@ -121,9 +121,9 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn the_example_of_the_readme_prints_an_insert() {
+fn the_example_of_the_manual_prints_an_insert() {
     let node = NodeProcess::start(&[]);
-    let mut section = Section::of("README.md", "Change streams");
+    let mut section = Section::of("docs/use/CHANGE_STREAMS.md", "Change streams");
     let command = section.next_command().replacen("psdb", "exec \"$0\"", 1);
     let mut shell = Command::new("sh");
     let mut watcher =

@@ -35,7 +35,7 @@ use document::ShardKey;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt, TryFutureExt};
 use query::copy::{Copy, Pairs, Piece, PieceSize, has_notes_after};
-use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
+use query::evaluate::{ConfigChange, ShardCommand};
 use query::staged::Area;
 use query::state::{Driver, Reached, ShardState};
 use replica::bugs::Bug;

@@ -239,7 +239,7 @@ impl Builder {
             match self.shard.write(ShardCommand::PurgeIndex(member.spec.id)).await {
                 // An earlier attempt has removed the old entries, and begun the new ones.
                 Err(error) if error.code == Code::ILLEGAL_OPERATION => {}
-                purged => purged?,
+                purged => drop(purged?),
             }
         }
         self.write_unlocked(ShardCommand::Configure(ConfigChange::BeginIndex(member.spec.clone())))

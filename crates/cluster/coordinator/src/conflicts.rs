@@ -52,7 +52,8 @@ impl ConflictRetries {
         }
     }
 
-    pub fn has_attempts_left(&self) -> bool {
+    /// Whether another attempt may follow a conflict.
+pub fn has_attempts_left(&self) -> bool {
         self.attempts_max.is_none_or(|max| self.begun < max)
     }
 

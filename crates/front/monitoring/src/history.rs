@@ -23,7 +23,7 @@ use router::Survey;
 use self::archive::Archive;
 pub use self::point::DiskSpace;
 use self::point::{GAUGES, Values, encode_answer};
-pub(crate) use self::point::{POINTS_MAX, Periods, Point, SERIES, points_of, quantile_ms};
+pub use self::point::{POINTS_MAX, Periods, Point, SERIES, points_of, quantile_ms};
 
 /// How often a sample must be added.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);

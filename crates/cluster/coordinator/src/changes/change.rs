@@ -53,9 +53,11 @@ pub(super) enum What {
 /// A collection, with the name that it had at the time of an event.
 #[derive(Debug)]
 pub struct Watched {
-    pub id: CollectionId,
+    /// Its id.
+pub id: CollectionId,
     pub(super) uuid: [u8; 16],
-    pub namespace: Namespace,
+    /// Its name at that time.
+pub namespace: Namespace,
 }
 
 /// The change of a collection, a view or a database.

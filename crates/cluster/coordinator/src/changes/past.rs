@@ -43,8 +43,10 @@ pub struct PastReader {
 
 /// An event, and its collection with the name that it had then.
 pub struct PastEvent {
-    pub collection: Arc<Watched>,
-    pub logged: LoggedEvent,
+    /// Its collection.
+pub collection: Arc<Watched>,
+/// The event, and its place in the log.
+pub logged: LoggedEvent,
 }
 
 /// What a reader may have missed.

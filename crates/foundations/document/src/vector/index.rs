@@ -149,6 +149,11 @@ impl VectorIndex {
         &self.filters
     }
 
+    /// The paths of its vectors.
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        self.fields.iter().map(|field| field.path.to_string())
+    }
+
     /// The field with vectors at a path. Fails with `UnknownError` (8) if there is none.
     pub fn field(&self, path: &str) -> Result<&VectorField> {
         let field = self.fields.iter().find(|field| field.path.to_string() == path);

@@ -24,9 +24,9 @@ mod tests;
 
 use bson::{Bson, Document, doc};
 
-pub(crate) use self::disk::STEP as DISK_STEP;
+pub use self::disk::STEP as DISK_STEP;
 pub use self::evidence::{AccessSetup, CertificateExpiry, NodeSetup};
-pub(crate) use self::evidence::{Evidence, Review};
+pub use self::evidence::{Evidence, Review};
 use self::evidence::{documents, text};
 use self::finding::{Finding, State, counted};
 

@@ -34,7 +34,7 @@ use protocol::message::Request;
 use protocol::reply::Reply;
 use router::PlanStatistics;
 
-pub(crate) use self::config::{Config, DatabaseConfig, OperationFilter};
+pub use self::config::{Config, DatabaseConfig, OperationFilter};
 use self::entries::Entries;
 use self::errors::ErrorStatistics;
 use self::shape_statistics::ShapeStatistics;

@@ -332,4 +332,4 @@ impl Workload {
 }
 
 #[cfg(test)]
-pub mod tests;
+mod tests;

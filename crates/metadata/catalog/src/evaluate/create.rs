@@ -13,7 +13,7 @@ use crate::policy::Policy;
 use crate::record::{encode, first_epoch};
 use crate::state::{COUNTERS_KEY, put_collection};
 use crate::{
-    Birth, Catalog, CollectionOptions, CollectionRecord, CollectionState, IndexState, Reply, Revision,
+    Birth, Catalog, CollectionOptions, CollectionRecord, IndexState, Reply,
     ShardMap, Sharding,
 };
 

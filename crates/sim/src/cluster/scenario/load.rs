@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::NodeId;
 use bson::doc;
-use catalog::BalancerSettings;
+
 use catalog::balance::KeyAdvice;
 use router::command::{CursorReply, FindCommand, GetMoreCommand, ReadSpec, WriteCommand};
 use router::{ClusterBackend, CursorBackend, ReadBackend, WriteBackend};

@@ -34,7 +34,7 @@ fn minute(number: u64) -> MonoTime {
 }
 
 /// The statistics of commands that have run so many times, for a millisecond each.
-pub(crate) fn workload(commands: &[(usize, &str)]) -> Workload {
+fn workload(commands: &[(usize, &str)]) -> Workload {
     let statistics = ShapeStatistics::default();
     commands.iter().for_each(|(times, command)| run(&statistics, *times, command));
     Workload::merge(statistics.list(minute(0), None, 60))
