@@ -464,15 +464,10 @@ impl Group {
         self.stepping(entropy, |raw| raw.raft.become_follower(term, raft::INVALID_ID));
     }
 
-    /// A message that asks a voter to campaign at once.
-    pub(crate) fn campaign_now(&self, voter: ReplicaId) -> Message {
-        Message {
-            msg_type: MessageType::MsgTimeoutNow,
-            from: self.raw.raft.id,
-            to: voter.get(),
-            term: self.raw.raft.term,
-            ..Message::default()
-        }
+    /// A message of this replica in its current term, without any content.
+    pub(crate) fn message(&self, msg_type: MessageType, to: ReplicaId) -> Message {
+        let raft = &self.raw.raft;
+        Message { msg_type, from: raft.id, to: to.get(), term: raft.term, ..Message::default() }
     }
 
     /// Collects everything that the library wants done.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raft::eraftpb::{EntryType, Message};
 use storage::{Fault, KEY_BYTES_MAX};
 
-use super::Owner;
+use super::core::Core;
 use crate::damage::divergence;
 use crate::entry::{self, DeltaRole};
 use crate::group::term_max;
@@ -26,45 +26,77 @@ const LOG_TICKS_MIN: u64 = 20;
 /// After so many contradictions in a row, the replica has diverged. A leader repeats its append with each heartbeat.
 const CONTRADICTIONS_MAX: u32 = 8;
 
-impl<M: StateMachine> Owner<M> {
-    /// Fails with the reason if no correct replica on the node `from` can have sent the message.
-    pub(super) fn check_message(&self, from: NodeId, message: &Message) -> Result<(), String> {
-        let sender = ReplicaId(message.from);
-        if let Some(node) = self.memberships.current().nodes.get(&sender).filter(|node| **node != from) {
-            return Err(format!("it is in the name of {sender}, which is on {node}"));
+/// What a replica remembers of the messages that it has refused.
+#[derive(Default)]
+pub(crate) struct MessageCheck {
+    /// The tick in which the refusal of a message was last logged.
+    refusal_logged: Option<u64>,
+    /// The appends of the leader that have contradicted committed entries, since the last one that fitted.
+    contradictions: u32,
+}
+
+impl MessageCheck {
+    /// Whether a message of the node `from` may be handled.
+    pub(crate) fn accepts(
+        &mut self,
+        core: &Core<impl StateMachine>,
+        from: NodeId,
+        message: &Message,
+    ) -> bool {
+        if let Err(reason) = check_message(core, from, message) {
+            self.note_refused(core, from, message, reason);
+            return false;
         }
-        let now = self.context.options.clock.now();
-        self.group.check(message, term_max(now))?;
-        if !self.group.takes_entries(message) {
-            return Ok(());
+        if self.contradictions > 0 && core.group.takes_entries(message) {
+            self.contradictions = 0;
         }
-        let time_max = Timestamp::from_millis(now.millis().saturating_add(CLOCK_AHEAD_MS_MAX));
-        for entry in message.entries.iter().filter(|entry| entry.entry_type == EntryType::EntryNormal) {
-            check_entry::<M>(&entry.data, time_max)
-                .map_err(|fault| format!("entry {} cannot be applied: {}", entry.index, fault.message))?;
-        }
-        Ok(())
+        true
     }
 
     /// Logs a refusal, but not each of many.
-    pub(super) fn note_refused(&mut self, from: NodeId, message: &Message, reason: String) {
-        count(&self.context.metrics.messages_refused, 1);
-        let now = self.ticks.now();
-        if self.peers.refusal_logged.is_none_or(|logged| now >= logged + LOG_TICKS_MIN) {
-            self.peers.refusal_logged = Some(now);
-            let (shard, kind) = (self.shard(), message.get_msg_type());
+    fn note_refused(
+        &mut self,
+        core: &Core<impl StateMachine>,
+        from: NodeId,
+        message: &Message,
+        reason: String,
+    ) {
+        count(&core.context.metrics.messages_refused, 1);
+        let now = core.ticks.now();
+        if self.refusal_logged.is_none_or(|logged| now >= logged + LOG_TICKS_MIN) {
+            self.refusal_logged = Some(now);
+            let (shard, kind) = (core.shard(), message.get_msg_type());
             tracing::warn!(peer = %from, %shard, ?kind, reason, "refused a Raft message of another node");
         }
-        if self.group.is_contradicted_by_leader(message) {
-            self.peers.contradictions += 1;
-            if self.peers.contradictions == CONTRADICTIONS_MAX {
-                let (replica, shard) = (self.shared.name.replica, self.shard());
+        if core.group.is_contradicted_by_leader(message) {
+            self.contradictions += 1;
+            if self.contradictions == CONTRADICTIONS_MAX {
+                let (replica, shard) = (core.own(), core.shard());
                 let finding = format!("{replica} of {shard} has committed entries that its primary lacks");
-                self.shared.report(divergence(&finding));
+                core.shared.report(divergence(&finding));
             }
         }
-        self.trace(|| Event::Refused { from, reason });
+        core.trace(|| Event::Refused { from, reason });
     }
+}
+
+/// Fails with the reason if no correct replica on the node `from` can have sent the message.
+fn check_message<M: StateMachine>(core: &Core<M>, from: NodeId, message: &Message) -> Result<(), String> {
+    let sender = ReplicaId(message.from);
+    if let Some(node) = core.members().nodes.get(&sender).filter(|node| **node != from) {
+        return Err(format!("it is in the name of {sender}, which is on {node}"));
+    }
+    let now = core.clock().now();
+    core.group.check(message, term_max(now))?;
+    if !core.group.takes_entries(message) {
+        return Ok(());
+    }
+    let time_max = Timestamp::from_millis(now.millis().saturating_add(CLOCK_AHEAD_MS_MAX));
+    for entry in message.entries.iter().filter(|entry| entry.entry_type == EntryType::EntryNormal) {
+        check_entry::<M>(&entry.data, time_max)
+            .map_err(|fault| format!("entry {} cannot be applied: {}", entry.index, fault.message))?;
+    }
+    Ok(())
 }
 
 /// Faults if the data of an entry cannot be applied. The first entry of a term has none.

@@ -3,13 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use base::{LogIndex, ReplicaId};
+use base::{LogIndex, NodeId, ReplicaId};
 
 use super::Owner;
-use crate::Position;
+use super::follower::{campaign, expect_election};
+use super::leader::proofs::Closing;
 use crate::bugs::Bug;
 use crate::inbox::Control;
 use crate::machine::StateMachine;
+use crate::position::Position;
+use crate::shared::ReadLease;
 
 impl<M: StateMachine> Owner<M> {
     pub(super) fn handle_controls(&mut self) -> storage::Result<()> {
@@ -17,18 +20,33 @@ impl<M: StateMachine> Owner<M> {
             match control {
                 Control::Receive(from, message) => self.receive(from, message),
                 Control::ChangeMembership(from, changes, answer) => {
-                    self.change_membership(from, changes, answer)
+                    self.role.wake(&mut self.core);
+                    self.update_role();
+                    if let Some((leader, answer)) = self.role.leader_for(answer) {
+                        leader.change_membership(
+                            &mut self.core,
+                            &self.replication.sending,
+                            from,
+                            changes,
+                            answer,
+                        );
+                    }
                 }
-                Control::AwaitCopies(copies, answer) => self.await_copies(copies, answer),
+                Control::AwaitCopies(copies, answer) => {
+                    self.update_role();
+                    if let Some((leader, answer)) = self.role.leader_for(answer) {
+                        leader.await_copies(&self.core, copies, answer);
+                    }
+                }
                 Control::TransferTo(replica) => self.transfer_to(replica),
                 Control::TransferLeadership => self.transfer_leadership(),
-                Control::Campaign => self.campaign()?,
+                Control::Campaign => campaign(&mut self.core)?,
                 Control::PeerLost => {
-                    if self.is_quiesced() && self.context.has_bug(Bug::SleepThroughLoss) {
+                    if self.core.is_quiesced() && self.core.has_bug(Bug::SleepThroughLoss) {
                         continue;
                     }
-                    self.wake();
-                    self.expect_election();
+                    self.role.wake(&mut self.core);
+                    expect_election(&mut self.core);
                 }
                 // The caller may have stopped waiting.
                 Control::Progress(answer) => drop(answer.send(self.progress())),
@@ -37,39 +55,60 @@ impl<M: StateMachine> Owner<M> {
                     let _ = answer.send(self.grant_read_lease(node, entries_max));
                 }
                 Control::Position(answer) => drop(answer.send(self.position())),
-                Control::Wake => self.wake(),
-                Control::Close(time, promised, answer) => self.close(time, &promised, answer),
+                Control::Wake => self.role.wake(&mut self.core),
+                Control::Close(time, promised, answer) => {
+                    self.update_role();
+                    let closing = Closing::new(&self.core, time, &promised);
+                    if let Some((leader, answer)) = self.role.leader_for(answer) {
+                        leader.close(&mut self.core, closing, answer);
+                    }
+                }
             }
         }
         Ok(())
     }
 
+    fn grant_read_lease(&mut self, node: NodeId, entries_max: u64) -> Option<ReadLease> {
+        self.update_role();
+        let holder = self.replication.grants.holder_on(&mut self.core, node)?;
+        self.role.wake(&mut self.core);
+        self.replication.grants.grant(&self.core, holder, entries_max)
+    }
+
     fn position(&self) -> Position {
-        let membership = self.memberships.current();
-        let is_settled =
-            self.role.leader().is_some_and(|leader| {
-                self.applied >= leader.evaluates_from && leader.term == self.group.term()
-            }) && !self.group.has_pending_change()
-                && membership.voters_outgoing.is_empty();
+        let membership = self.core.members();
+        let is_settled = self.role.leader().is_some_and(|leader| {
+            leader.has_begun_at(self.core.applied) && leader.term() == self.core.group.term()
+        }) && !self.core.group.has_pending_change()
+            && membership.voters_outgoing.is_empty();
         let voters = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter)).copied();
         let voters = if is_settled { voters.collect() } else { Vec::new() };
-        Position { term: self.group.term(), last: self.group.last_index(), voters }
+        Position { term: self.core.group.term(), last: self.core.group.last_index(), voters }
     }
 
     fn progress(&self) -> BTreeMap<ReplicaId, LogIndex> {
         // A witness does not lag by the entries that this leader holds back.
-        let held = self.held_witness().map(|(witness, _)| witness).filter(|witness| self.is_live(*witness));
+        let held = self
+            .role
+            .held_witness()
+            .map(|(witness, _)| witness)
+            .filter(|witness| self.core.is_live(*witness));
         let matched = |replica: &ReplicaId| {
-            let matched = self.group.matched(*replica)?;
-            Some((*replica, if held == Some(*replica) { matched.max(self.group.commit()) } else { matched }))
+            let matched = self.core.group.matched(*replica)?;
+            Some((
+                *replica,
+                if held == Some(*replica) { matched.max(self.core.group.commit()) } else { matched },
+            ))
         };
-        self.memberships.current().nodes.keys().filter_map(matched).collect()
+        self.core.members().nodes.keys().filter_map(matched).collect()
     }
 
     fn progress_of_live(&self) -> BTreeMap<ReplicaId, LogIndex> {
-        let own = self.shared.name.replica;
+        let own = self.core.own();
         let mut progress = self.progress();
-        progress.retain(|replica, _| *replica == own || self.is_live(*replica) && !self.is_paused(*replica));
+        progress.retain(|replica, _| {
+            *replica == own || self.core.is_live(*replica) && !self.replication.space.is_paused(*replica)
+        });
         progress
     }
 }

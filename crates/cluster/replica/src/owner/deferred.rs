@@ -6,16 +6,20 @@
 //! Always holds: only a command that [`StateMachine::may_overtake`] is evaluated before an earlier one. No such command is evaluated
 //! after a deferral during which its caller has stopped waiting, because that caller may have sent its next command.
 
+mod dry_run;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use base::Error;
 use parking_lot::Mutex;
 use storage::View;
 use storage::misses::Misses;
 
-use super::Owner;
-use super::dry_run::DryRun;
+use self::dry_run::DryRun;
+use super::core::Core;
+use super::send;
 use crate::host_context::HostContext;
 use crate::inbox::{Deferral, Request, Ticket};
 use crate::machine::{EvaluateContext, StateMachine};
@@ -33,7 +37,7 @@ const LOADS_MAX: u32 = 8;
 const SMALL_LOAD_BLOCKS_MAX: usize = 8;
 
 /// The deferred commands of a replica.
-pub(super) struct Deferred<M: StateMachine> {
+pub(crate) struct Deferred<M: StateMachine> {
     next: Ticket,
     /// All that are neither evaluated nor refused yet.
     unfinished: BTreeSet<Ticket>,
@@ -43,8 +47,15 @@ pub(super) struct Deferred<M: StateMachine> {
     queued: VecDeque<Request<M>>,
 }
 
+impl Deferral {
+    /// Whether the next evaluation must not be deferred.
+    pub(crate) fn is_last(&self) -> bool {
+        self.loads >= LOADS_MAX
+    }
+}
+
 impl<M: StateMachine> Deferred<M> {
-    pub(super) fn new() -> Deferred<M> {
+    pub(crate) fn new() -> Deferred<M> {
         Deferred {
             next: Ticket(0),
             unfinished: BTreeSet::new(),
@@ -53,11 +64,11 @@ impl<M: StateMachine> Deferred<M> {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.unfinished.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.unfinished.len() >= DEFERRED_MAX
     }
 
@@ -67,30 +78,21 @@ impl<M: StateMachine> Deferred<M> {
         self.unfinished.insert(ticket);
         Box::new(Deferral { ticket, loads: 0, misses: Misses::default() })
     }
-}
 
-impl Deferral {
-    /// Whether the next evaluation must not be deferred.
-    pub(super) fn is_last(&self) -> bool {
-        self.loads >= LOADS_MAX
-    }
-}
-
-impl<M: StateMachine> Owner<M> {
     /// Puts the deferred commands that can go on before the waiting ones.
-    pub(super) fn resume_deferred(&mut self) {
-        let Deferred { unfinished, loaded, queued, .. } = &mut self.deferred;
+    pub(crate) fn resume(&mut self, waiting: &mut Vec<Request<M>>) {
+        let Deferred { unfinished, loaded, queued, .. } = self;
         let Some(oldest) = unfinished.first() else { return };
         let next =
             queued.pop_front_if(|next| next.deferral.as_ref().is_some_and(|own| own.ticket == *oldest));
         let loaded = std::mem::take(&mut *loaded.lock());
-        self.inbox.commands.waiting.splice(..0, next.into_iter().chain(loaded));
+        waiting.splice(..0, next.into_iter().chain(loaded));
     }
 
     /// Whether a command would be out of order if it were evaluated now.
     #[inline]
-    pub(super) fn is_out_of_order(&self, request: &Request<M>) -> bool {
-        !self.deferred.is_empty()
+    pub(crate) fn is_out_of_order(&self, request: &Request<M>) -> bool {
+        !self.is_empty()
             && match request.deferral {
                 None => !M::may_overtake(&request.command),
                 Some(_) => M::may_overtake(&request.command) && request.answer.is_closed(),
@@ -98,40 +100,48 @@ impl<M: StateMachine> Owner<M> {
     }
 
     /// Queues such a command if it is too early, and drops it if it is too late.
-    pub(super) fn keep_order(&mut self, mut request: Request<M>) {
+    pub(crate) fn keep_order(&mut self, core: &Core<M>, mut request: Request<M>) {
         if request.deferral.is_some() {
-            return self.end_deferral(&request);
+            return self.end_deferral(core, &request);
         }
-        request.deferral = Some(self.deferred.begin());
-        self.deferred.queued.push_back(request);
+        request.deferral = Some(self.begin());
+        self.queued.push_back(request);
     }
 
     /// Notes that a command is evaluated or refused.
     #[inline]
-    pub(super) fn end_deferral(&mut self, request: &Request<M>) {
+    pub(crate) fn end_deferral(&mut self, core: &Core<M>, request: &Request<M>) {
         let Some(deferral) = &request.deferral else { return };
-        self.deferred.unfinished.remove(&deferral.ticket);
-        if !self.deferred.queued.is_empty() {
-            self.shared.owner.notify_one();
+        self.unfinished.remove(&deferral.ticket);
+        if !self.queued.is_empty() {
+            core.shared.owner.notify_one();
+        }
+    }
+
+    /// Answers the waiting commands with an error.
+    pub(crate) fn refuse_waiting(&mut self, core: &Core<M>, waiting: &mut Vec<Request<M>>, error: &Error) {
+        for request in std::mem::take(waiting) {
+            self.end_deferral(core, &request);
+            send(request.answer, Err(error.clone()));
         }
     }
 
     /// Loads what the evaluation of a command has missed in this view.
     #[cold]
-    pub(super) fn defer(
+    pub(crate) fn defer(
         &mut self,
+        core: &Core<M>,
         mut request: Request<M>,
         mut misses: Misses,
         view: Arc<dyn View>,
         cx: EvaluateContext,
     ) {
-        let mut deferral = request.deferral.take().unwrap_or_else(|| self.deferred.begin());
+        let mut deferral = request.deferral.take().unwrap_or_else(|| self.begin());
         deferral.loads += 1;
-        count(&self.context.metrics.commands_deferred, 1);
-        self.trace(|| Event::Deferred { loads: deferral.loads });
-        let (loaded, shared, context) =
-            (self.deferred.loaded.clone(), self.shared.clone(), self.context.clone());
-        self.context.options.spawner.read(Box::new(move || {
+        count(&core.context.metrics.commands_deferred, 1);
+        core.trace(|| Event::Deferred { loads: deferral.loads });
+        let (loaded, shared, context) = (self.loaded.clone(), core.shared.clone(), core.context.clone());
+        core.context.options.spawner.read(Box::new(move || {
             // The real evaluation reports a fault or a panic, if it meets the same.
             let _ = catch_unwind(AssertUnwindSafe(|| {
                 misses.load();

@@ -3,134 +3,92 @@
 //! Created when the replica wins an election, and dropped when the term ends. Then every client that still waits gets
 //! an error: its command may or may not be committed by another leader.
 
-use std::collections::{BTreeMap, VecDeque};
+mod admission;
+mod changes;
+mod copies;
+mod evaluate;
+mod idle;
+mod log_stall;
+pub(crate) mod proofs;
+pub(crate) mod receipts;
+mod votes;
+mod witness_feed;
 
-use base::limits::SHARD_IN_FLIGHT_BYTES_MAX;
-use base::{Error, LogIndex, MonoTime, ReplicaId, Term, Timestamp};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use std::collections::VecDeque;
 
-use super::copies::AwaitingCopies;
-use super::receipts::Receipts;
+use base::{Code, Error, LogIndex, ReplicaId, Term};
+
+use self::admission::Admission;
+use self::copies::AwaitingCopies;
+use self::evaluate::AwaitingCommit;
+use self::log_stall::LogStall;
+use self::proofs::{AwaitingClose, AwaitingProof};
+use self::receipts::Receipts;
+use self::votes::WaitingChange;
+use self::witness_feed::Feed;
+use super::core::Core;
+use super::replication::catch_up::{CatchUps, MissingVoters};
 use super::send;
-use super::votes::WaitingChange;
-use super::witness_feed::Feed;
 use crate::backlog::BacklogShare;
-use crate::inbox::{Answer, Answers, Closed};
+use crate::bugs::Bug;
+use crate::inbox::{Answer, Answers};
 use crate::machine::StateMachine;
+use crate::metrics::count;
 use crate::overlay::Overlay;
+use crate::trace::Event;
 
 /// The owner loop's state for one term as leader.
-pub(super) struct Leader<M: StateMachine> {
-    pub(super) term: Term,
+pub(crate) struct Leader<M: StateMachine> {
+    term: Term,
     /// Evaluation begins once this entry is applied: the first one of the term, or a later one after a proposal was
     /// refused.
-    pub(super) evaluates_from: LogIndex,
+    evaluates_from: LogIndex,
     /// Evaluates commands; `None` until evaluation begins.
-    pub(super) machine: Option<M>,
+    machine: Option<M>,
     /// The changes of the entries that are proposed and not applied.
-    pub(super) overlay: Overlay,
-    /// The times and sizes of these entries.
-    unapplied: VecDeque<(LogIndex, Timestamp, usize)>,
-    pub(super) share: BacklogShare,
-    /// The last entry at the previous look for overdue commits.
-    due: LogIndex,
-    /// Its place in the node's queue of leaders.
-    pub(super) admission: Option<oneshot::Receiver<OwnedSemaphorePermit>>,
-    /// Whether commands have waited for the node's budget since the last evaluation.
-    pub(super) lacked_room: bool,
+    overlay: Overlay,
+    pub(crate) admission: Admission,
     /// Answers that wait until an entry is committed, in log order.
-    pub(super) awaiting_commit: VecDeque<AwaitingCommit<M::Reply>>,
-    pub(super) receipts: Receipts,
+    awaiting_commit: VecDeque<AwaitingCommit<M::Reply>>,
+    pub(crate) receipts: Receipts,
     /// Answers that wait for a proof of leadership.
-    pub(super) awaiting_proof: Vec<AwaitingProof<M::Reply>>,
+    awaiting_proof: Vec<AwaitingProof<M::Reply>>,
     /// Requests to close the shard at a time.
-    pub(super) awaiting_close: Vec<AwaitingClose>,
-    pub(super) awaiting_copies: Vec<AwaitingCopies>,
+    awaiting_close: Vec<AwaitingClose>,
+    awaiting_copies: Vec<AwaitingCopies>,
     /// A change of the voters for which evaluation pauses.
-    pub(super) waiting_change: Option<WaitingChange>,
+    waiting_change: Option<WaitingChange>,
     /// Proposed changes of the membership, with where their answers go.
-    pub(super) membership_changes: Vec<(LogIndex, Answer<LogIndex>)>,
+    membership_changes: Vec<(LogIndex, Answer<LogIndex>)>,
     /// Whether this replica has tried to transfer its leadership. Another replica may win an election at any time from
     /// then on, so there are no more leases in this term.
-    pub(super) has_transferred: bool,
+    has_transferred: bool,
     /// Ticks without anything to do.
-    pub(super) idle_ticks: u64,
-    pub(super) log_stall: LogStall,
-    pub(super) feed: Feed,
-    /// The tick in which each voter was first found not to exist.
-    pub(super) missing_since: BTreeMap<ReplicaId, u64>,
-}
-
-/// Answers that are sent once the entry at `index` is committed.
-pub(super) struct AwaitingCommit<R> {
-    /// Whether none of their commands needs an fsync.
-    pub(super) is_light: bool,
-    pub(super) index: LogIndex,
-    pub(super) answers: Answers<R>,
-}
-
-/// Answers of commands that wrote nothing and were evaluated without a lease. They are sent once this replica has
-/// proved that it led after `since`, and the entry at `index` is committed.
-pub(super) struct AwaitingProof<R> {
-    pub(super) since: MonoTime,
-    pub(super) index: LogIndex,
-    pub(super) answers: Answers<R>,
-}
-
-/// A request to close the shard at a time. It is answered like [`AwaitingProof`].
-pub(super) struct AwaitingClose {
-    /// `None` if it needs no proof.
-    pub(super) since: Option<MonoTime>,
-    pub(super) time: Timestamp,
-    pub(super) index: LogIndex,
-    pub(super) answer: Answer<Closed>,
-}
-
-/// A write is stalled after this many times the usual ticks. The least is longer than a healthy disk takes, and about as long as an election.
-const STALL_TIMES_USUAL: u64 = 8;
-const STALLED_TICKS_MIN: u64 = 10;
-const STALLED_TICKS_MAX: u64 = 60;
-
-/// For how long the Raft log's disk has completed no write.
-#[derive(Default)]
-pub(super) struct LogStall {
-    /// The number up to which log writes were durable in the last tick.
-    durable_number: u64,
-    ticks: u64,
-    /// A moving average of the ticks that writes took, in eighths.
-    usual_eighths: u64,
-}
-
-impl LogStall {
-    /// For how many ticks a log write may take. Where all disks are slow, leadership would otherwise go round and round.
-    pub(super) fn ticks_max(&self) -> u64 {
-        (self.usual_eighths * STALL_TIMES_USUAL / 8).clamp(STALLED_TICKS_MIN, STALLED_TICKS_MAX)
-    }
-
-    /// Counts a tick. Returns for how many ticks no write has completed although some are under way.
-    pub(super) fn tick(&mut self, durable_number: u64, is_idle: bool) -> u64 {
-        let is_stalled = !is_idle && durable_number == self.durable_number;
-        if durable_number != self.durable_number {
-            self.usual_eighths = self.usual_eighths * 7 / 8 + self.ticks;
-        }
-        (self.durable_number, self.ticks) = (durable_number, if is_stalled { self.ticks + 1 } else { 0 });
-        self.ticks
-    }
+    idle_ticks: u64,
+    pub(crate) log_stall: LogStall,
+    pub(crate) feed: Feed,
+    pub(crate) missing_voters: MissingVoters,
 }
 
 impl<M: StateMachine> Leader<M> {
-    /// The leader of a new term, whose first entry is `first`.
-    pub(super) fn new(term: Term, first: LogIndex, overlay: Overlay, share: BacklogShare) -> Leader<M> {
+    /// Begins the term that the group has just won.
+    pub(crate) fn begin(core: &Core<M>, overlay: Overlay) -> Leader<M> {
+        if !core.has_bug(Bug::PromiseNotKept) {
+            // The previous leader may have closed the shard at these times.
+            core.clock().keep_promises();
+        }
+        core.serve_early();
+        count(&core.context.metrics.elections_won, 1);
+        let (term, first) = (core.group.term(), core.group.last_index());
+        *core.shared.election.lock() = Some((term, first, core.clock().now()));
+        let admission = Admission::new(BacklogShare::new(core.context.backlog.clone()), first);
+        core.trace(|| Event::Leads { term, first });
         Leader {
             term,
             evaluates_from: first,
             machine: None,
             overlay,
-            unapplied: VecDeque::new(),
-            share,
-            due: first,
-            admission: None,
-            lacked_room: false,
+            admission,
             awaiting_commit: VecDeque::new(),
             receipts: Receipts::default(),
             awaiting_proof: Vec::new(),
@@ -142,77 +100,89 @@ impl<M: StateMachine> Leader<M> {
             idle_ticks: 0,
             log_stall: LogStall::default(),
             feed: Feed::new(first),
-            missing_since: BTreeMap::new(),
+            missing_voters: MissingVoters::default(),
         }
     }
 
-    /// Counts a proposed entry until it is applied.
-    pub(super) fn note_proposed(&mut self, index: LogIndex, time: Timestamp, bytes: usize) {
-        self.unapplied.push_back((index, time, bytes));
-        self.share.add(bytes as u64);
-    }
-
-    /// The index before the first unapplied entry that is later than this time. `None` if there is no such entry.
-    pub(super) fn before_later_entry(&self, time: Timestamp) -> Option<LogIndex> {
-        let (later, ..) =
-            self.unapplied.get(self.unapplied.partition_point(|(_, proposed, _)| *proposed <= time))?;
-        Some(LogIndex(later.get() - 1))
-    }
-
-    pub(super) fn note_applied(&mut self, applied: LogIndex) {
-        self.overlay.remove_applied(applied);
-        while let Some((.., bytes)) = self.unapplied.pop_front_if(|(index, ..)| *index <= applied) {
-            self.share.remove(bytes as u64);
+    /// Ends the term, and answers everyone who still waits with an error. Other leaders may overwrite the entries of this one. Those that
+    /// they keep are applied before this replica evaluates again. Only an injected bug leaves them in `lost_overlay`.
+    pub(crate) fn end(mut self, core: &mut Core<M>, catch_ups: &CatchUps, lost_overlay: &mut Overlay) {
+        self.feed.send_held(core, catch_ups, None);
+        core.shared.lease.revoke();
+        self.publish_awaited(core, None);
+        if core.has_bug(Bug::EvaluateAgainstDropped) {
+            *lost_overlay = std::mem::take(&mut self.overlay);
         }
-    }
-
-    /// Counts as stalled what was proposed before the previous call and is not committed yet.
-    pub(super) fn note_overdue(&mut self, commit: LogIndex, last: LogIndex) {
-        let due = std::mem::replace(&mut self.due, last);
-        let uncommitted = self.unapplied.iter().rev().take_while(|(index, ..)| *index > commit);
-        let overdue = uncommitted.filter(|(index, ..)| *index <= due);
-        self.share.set_stalled(overdue.map(|(.., bytes)| *bytes as u64).sum());
-    }
-
-    /// Whether so many bytes are proposed and unapplied that commands have to wait.
-    pub(super) fn is_throttled(&self) -> bool {
-        self.share.bytes() >= SHARD_IN_FLIGHT_BYTES_MAX as u64
-    }
-
-    /// The group refused a proposal: evaluation begins again from the store once everything up to `last` is applied.
-    pub(super) fn restart_evaluation(&mut self, last: LogIndex) {
-        self.overlay.clear();
-        self.machine = None;
-        self.evaluates_from = last;
-    }
-
-    /// Answers everyone who still waits with an error.
-    pub(super) fn refuse_waiting(self, error: &Error) {
+        core.trace(|| Event::StoppedLeading { term: self.term });
+        let error = &Error::new(
+            Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
+            "this replica stopped being the primary before the outcome was known",
+        );
         let committing = self.awaiting_commit.into_iter().flat_map(|waiting| waiting.answers);
         let proving = self.awaiting_proof.into_iter().flat_map(|waiting| waiting.answers);
-        for (answer, _) in committing.chain(proving) {
-            send(answer, Err(error.clone()));
+        refuse(committing.chain(proving).map(|(answer, _)| answer), error);
+        refuse(self.membership_changes.into_iter().map(|(_, answer)| answer), error);
+        refuse(self.awaiting_close.into_iter().map(|waiting| waiting.answer), error);
+        refuse(self.awaiting_copies.into_iter().map(|waiting| waiting.answer), error);
+        refuse(self.waiting_change.map(|waiting| waiting.answer), error);
+    }
+
+    pub(crate) fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Whether the entries up to `index` include the one with which evaluation begins.
+    pub(crate) fn has_begun_at(&self, index: LogIndex) -> bool {
+        index >= self.evaluates_from
+    }
+
+    pub(crate) fn awaits_commit(&self) -> bool {
+        !self.awaiting_commit.is_empty()
+    }
+
+    pub(crate) fn has_transferred(&self) -> bool {
+        self.has_transferred
+    }
+
+    pub(crate) fn transfer_to(&mut self, core: &mut Core<M>, successor: ReplicaId) {
+        // The lease ends first: the other replica may win its election at any time from now on.
+        core.shared.lease.revoke();
+        self.has_transferred = true;
+        core.trace(|| Event::Transfers { to: successor });
+        core.group.transfer_to(successor);
+    }
+
+    /// The store has applied more entries, after those up to `before`.
+    pub(crate) fn note_applied(&mut self, core: &Core<M>, before: LogIndex) {
+        self.overlay.remove_applied(core.applied);
+        self.admission.note_applied(core.applied);
+        if !M::IS_WITNESS && !self.has_begun_at(before) && self.has_begun_at(core.applied) {
+            core.context.newly_led.lock().insert(core.shard());
+            core.context.leading_began.notify_one();
         }
-        self.membership_changes.into_iter().for_each(|(_, answer)| send(answer, Err(error.clone())));
-        self.awaiting_close.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
-        self.awaiting_copies.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
-        self.waiting_change.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
+    }
+
+    /// Answers all that waited for the commit of the entries up to `index`.
+    pub(crate) fn note_committed(&mut self, core: &Core<M>, index: LogIndex) {
+        for (change, answer) in self.membership_changes.extract_if(.., |(change, _)| *change <= index) {
+            send(answer, Ok(change));
+        }
+        if self.has_begun_at(index) && core.group.is_sole_voter() {
+            core.shared.lease.grant_to_sole_voter();
+            core.shared.readers.notify_waiters();
+        }
+        self.answer_committed(core, index);
+        self.answer_received(core);
+        self.answer_proved(core);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Sends the answers that waited for the entry at `index`.
+fn answer_all<M: StateMachine>(core: &Core<M>, index: LogIndex, answers: Answers<M::Reply>) {
+    core.trace(|| Event::Answered { index, commands: answers.len() });
+    answers.into_iter().for_each(|(answer, reply)| send(answer, reply));
+}
 
-    #[test]
-    fn a_disk_that_is_always_slow_may_take_longer_than_one_that_was_slow_once() {
-        let limit = |writes: &[u64]| {
-            let mut stall = LogStall::default();
-            for (number, ticks) in (1..).zip(writes) {
-                (0..=*ticks).for_each(|_| _ = stall.tick(number, false));
-            }
-            stall.ticks_max()
-        };
-        assert_eq!([limit(&[0, 9, 0]), limit(&[3; 40]), limit(&[50; 40])], [10, 17, 60]);
-    }
+fn refuse<R>(answers: impl IntoIterator<Item = Answer<R>>, error: &Error) {
+    answers.into_iter().for_each(|answer| send(answer, Err(error.clone())));
 }

@@ -1,11 +1,12 @@
-//! When a leader gives its leadership to another voter: on request, when it stops, or when its disk is stalled.
+//! When a leader gives its leadership to another voter: on request, when it stops, when its disk is stalled, or as a witness.
 //!
 //! Always holds: the successor is a copy, never a witness.
 
 use base::ReplicaId;
+use raft::eraftpb::MessageType;
 
 use super::Owner;
-use crate::group::TICK_MS;
+use crate::bugs::Bug;
 use crate::machine::StateMachine;
 use crate::trace::Event;
 
@@ -13,36 +14,25 @@ impl<M: StateMachine> Owner<M> {
     /// Transfers leadership to the most advanced voter, once a term.
     pub(super) fn transfer_leadership(&mut self) {
         self.update_role();
-        let has_transferred = self.role.leader().is_some_and(|leader| leader.has_transferred);
-        if self.has_successors() && !has_transferred {
+        let has_transferred = self.role.leader().is_some_and(|leader| leader.has_transferred());
+        if self.core.has_successors() && !has_transferred {
             self.transfer_to_most_advanced();
         }
     }
 
-    /// Whether this replica leads a group with other voting copies.
-    pub(super) fn has_successors(&self) -> bool {
-        self.group.leads() && self.successors().next().is_some()
-    }
-
-    fn successors(&self) -> impl Iterator<Item = ReplicaId> {
-        let (own, membership) = (self.shared.name.replica, self.memberships.current());
-        membership.voters.iter().copied().filter(move |voter| *voter != own && !membership.is_witness(*voter))
-    }
-
     pub(super) fn transfer_to(&mut self, replica: ReplicaId) {
         self.update_role();
-        let is_other_voter = self.successors().any(|voter| voter == replica);
+        let is_other_voter = self.core.successors().any(|voter| voter == replica);
         // During a transfer nothing is proposed, for as long as an election may take. So the other replica must be up.
-        let may_transfer = is_other_voter && self.could_succeed(replica) && !self.postpones_transfer(replica);
-        let Some(leader) = self.role.leader_mut().filter(|_| may_transfer) else { return };
-        // The lease ends first: the other replica may win its election at any time from now on.
-        self.shared.lease.revoke();
-        leader.has_transferred = true;
-        self.trace(|| Event::Transfers { to: replica });
-        self.group.transfer_to(replica);
+        let may_transfer = is_other_voter
+            && self.core.could_succeed(replica)
+            && !self.replication.grants.postpones_transfer(&self.core, replica);
+        if may_transfer && let Some(leader) = self.role.leader_mut() {
+            leader.transfer_to(&mut self.core, replica);
+        }
     }
 
-    fn transfer_to_most_advanced(&mut self) {
+    pub(super) fn transfer_to_most_advanced(&mut self) {
         if let Some(voter) = self.most_advanced_voter() {
             self.transfer_to(voter);
         }
@@ -50,38 +40,42 @@ impl<M: StateMachine> Owner<M> {
 
     /// The other voter with the longest log, preferably one that responds.
     fn most_advanced_voter(&self) -> Option<ReplicaId> {
-        self.successors().max_by_key(|voter| {
-            (self.is_responding(*voter), !self.is_paused(*voter), self.group.matched(*voter))
+        self.core.successors().max_by_key(|voter| {
+            (
+                self.core.is_responding(*voter),
+                !self.replication.space.is_paused(*voter),
+                self.core.group.matched(*voter),
+            )
         })
     }
 
-    /// Transfers leadership when the disk of the Raft log is stalled: no client of this leader gets an answer, although
-    /// the other replicas may have all entries.
-    pub(super) fn watch_log(&mut self) {
-        let (durable_number, is_idle) = (self.group.durable_number(), self.group.is_idle());
-        let Some(leader) = self.role.leader_mut() else { return };
-        let stalled_ticks = leader.log_stall.tick(durable_number, is_idle);
-        if stalled_ticks > 0
-            && stalled_ticks.is_multiple_of(leader.log_stall.ticks_max())
-            && self.has_successors()
+    /// Lets a witness that leads transfer its leadership to the first copy that has all entries.
+    pub(super) fn hand_over(&mut self) -> storage::Result<()> {
+        if !self.core.group.leads()
+            || self.core.group.is_transferring()
+            || self.core.has_bug(Bug::WitnessKeepsLeading)
         {
-            let stalled_ms = stalled_ticks * TICK_MS;
-            let shard = self.shard();
-            tracing::warn!(%shard, stalled_ms, "the Raft log's disk is stalled: transferring leadership");
-            self.transfer_to_most_advanced();
+            return Ok(());
         }
+        let is_level = |copy: &ReplicaId| {
+            self.core.could_succeed(*copy)
+                && self.core.group.matched(*copy) == Some(self.core.group.last_index())
+        };
+        let Some(copy) = self.core.successors().find(is_level) else { return Ok(()) };
+        self.transfer_to(copy);
+        self.drive()
     }
 
     /// Stops leading because a change of the membership, proposed by an earlier leader, has taken this replica's vote.
     /// The most advanced voter is asked to campaign.
     pub(super) fn step_down(&mut self) {
-        self.shared.lease.revoke();
+        self.core.shared.lease.revoke();
         let successor = self.most_advanced_voter();
-        self.group.step_down(self.context.options.entropy.as_ref());
+        self.core.group.step_down(self.core.context.options.entropy.as_ref());
         self.update_role();
         if let Some(to) = successor {
-            self.trace(|| Event::Transfers { to });
-            let message = self.group.campaign_now(to);
+            self.core.trace(|| Event::Transfers { to });
+            let message = self.core.group.message(MessageType::MsgTimeoutNow, to);
             self.send_messages(vec![message]);
         }
     }

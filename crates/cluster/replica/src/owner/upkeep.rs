@@ -11,9 +11,7 @@ use std::time::Duration;
 use base::limits::SESSION_IDLE_MS_MAX;
 use base::{MonoTime, Timestamp};
 
-use super::Owner;
-use crate::entry;
-use crate::inbox::Request;
+use super::core::Core;
 use crate::machine::StateMachine;
 
 /// How long a session may be idle.
@@ -21,33 +19,21 @@ const IDLE_MAX: Duration = Duration::from_millis(SESSION_IDLE_MS_MAX);
 /// The least time between two milestones: a little less than the upkeep interval.
 const MILESTONE_INTERVAL: Duration = Duration::from_secs(50);
 
-/// What a replica knows of the times of its entries.
-pub(super) struct EntryTimes {
-    /// The time of the newest entry that is known to be committed.
-    newest: Timestamp,
-    milestones: Milestones,
-}
-
-impl EntryTimes {
-    pub(super) fn new(newest: Timestamp) -> EntryTimes {
-        EntryTimes { newest, milestones: Milestones::default() }
-    }
-
-    pub(super) fn newest(&self) -> Timestamp {
-        self.newest
-    }
-
-    /// Takes the time of a committed entry. The first entry of a term has none.
-    pub(super) fn note_committed(&mut self, data: &[u8]) {
-        self.newest = entry::time_of(data).unwrap_or_default().max(self.newest);
-    }
-}
-
 /// The newest entry times at certain moments.
 #[derive(Default)]
-struct Milestones(VecDeque<(MonoTime, Timestamp)>);
+pub(crate) struct Milestones(VecDeque<(MonoTime, Timestamp)>);
 
 impl Milestones {
+    /// Adds a milestone. Returns up to which time records are idle.
+    pub(crate) fn advance<M: StateMachine>(&mut self, core: &Core<M>) -> Option<Timestamp> {
+        let (now, time) = (core.clock().monotonic(), core.clock().now());
+        if M::is_complete(&core.shared.state()) {
+            self.add(now, core.newest_time);
+        }
+        let idle_until = self.idle_until(now, time);
+        core.injected_idle_until().or(idle_until)
+    }
+
     fn add(&mut self, now: MonoTime, committed: Timestamp) {
         if self.0.back().is_none_or(|(at, _)| now.since(*at) >= MILESTONE_INTERVAL) {
             self.0.push_back((now, committed));
@@ -64,27 +50,6 @@ impl Milestones {
         let (_, committed) = *self.0.front().filter(|first| is_past(first))?;
         let idle_ms = i64::try_from(SESSION_IDLE_MS_MAX).expect("minutes");
         Some(committed.min(Timestamp::from_millis(time.millis() - idle_ms)))
-    }
-}
-
-impl<M: StateMachine> Owner<M> {
-    /// Adds a milestone. On the leader, also queues the command that removes old records.
-    pub(super) fn run_upkeep(&mut self) {
-        let clock = &self.context.options.clock;
-        let (now, time) = (clock.monotonic(), clock.now());
-        let EntryTimes { newest, milestones } = &mut self.entry_times;
-        if M::is_complete(&self.shared.state()) {
-            milestones.add(now, *newest);
-        }
-        let idle_until = milestones.idle_until(now, time);
-        let idle_until = self.injected_idle_until().or(idle_until);
-        if !self.may_evaluate() {
-            return;
-        }
-        if let Some(command) = idle_until.and_then(M::upkeep) {
-            let (answer, _) = tokio::sync::oneshot::channel();
-            self.inbox.commands.waiting.push(Request { command, answer, deferral: None, bill: None });
-        }
     }
 }
 

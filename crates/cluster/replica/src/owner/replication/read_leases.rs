@@ -10,16 +10,15 @@
 //! - The leader's own reads have all entries that it has announced as committed, because a holder may have shown them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{LogIndex, MonoTime, NodeId, ReplicaId};
 use raft::eraftpb::{Message, MessageType};
 
-use super::Owner;
 use crate::bugs::Bug;
 use crate::group::begins_election;
 use crate::machine::StateMachine;
+use crate::owner::core::Core;
 use crate::shared::{READ_LEASE_MAX, ReadLease};
 
 /// For how long commits may wait for a holder between two renewals.
@@ -31,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// The leases that a replica has granted. They outlast its term.
 #[derive(Default)]
-pub(super) struct Grants {
+pub(crate) struct Grants {
     running: BTreeMap<ReplicaId, Grant>,
     /// The highest acknowledgement of each follower that is ahead of a holder.
     delayed: BTreeMap<u64, Message>,
@@ -52,7 +51,7 @@ struct Grant {
 }
 
 impl Grants {
-    pub(super) fn is_held_by(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_held_by(&self, replica: ReplicaId) -> bool {
         self.running.contains_key(&replica)
     }
 
@@ -73,105 +72,110 @@ impl Grants {
             now < grant.until
         });
     }
-}
 
-impl<M: StateMachine> Owner<M> {
-    /// Grants or renews the lease of the replica on a node. It is not renewed after more entries than `entries_max`.
-    pub(super) fn grant_read_lease(&mut self, node: NodeId, entries_max: u64) -> Option<ReadLease> {
-        self.update_role();
-        self.release_acknowledgements();
-        let members = self.memberships.current();
+    /// The replica on a node, if it may get a lease.
+    pub(crate) fn holder_on(
+        &mut self,
+        core: &mut Core<impl StateMachine>,
+        node: NodeId,
+    ) -> Option<ReplicaId> {
+        self.release_acknowledgements(core);
+        let members = core.members();
         let holder = *members.voters.iter().find(|voter| members.nodes.get(voter) == Some(&node))?;
         // The request is then that of a learner beside the witness.
-        if members.is_witness(holder) && !self.context.has_bug(Bug::WitnessHoldsLease) {
+        if members.is_witness(holder) && !core.has_bug(Bug::WitnessHoldsLease) {
             return None;
         }
         let is_steady = !members.is_joint()
-            && !self.group.has_pending_change()
-            && self.grants.successor.is_none()
-            && !self.shared.stopping.load(Ordering::SeqCst);
-        let has_all = self.group.matched(holder)? >= self.group.commit();
-        let is_near = self.context.options.transport.round_trip(node) <= ROUND_TRIP_MAX;
-        if holder == self.shared.name.replica || !(is_steady && has_all && is_near) {
-            return None;
-        }
-        self.wake();
-        let (now, last) = (self.context.options.clock.monotonic(), self.group.last_index());
-        let Grants { running, paused_until, .. } = &mut self.grants;
+            && !core.group.has_pending_change()
+            && self.successor.is_none()
+            && !core.is_stopping();
+        let has_all = core.group.matched(holder)? >= core.group.commit();
+        let is_near = core.context.options.transport.round_trip(node) <= ROUND_TRIP_MAX;
+        (holder != core.own() && is_steady && has_all && is_near).then_some(holder)
+    }
+
+    /// Grants or renews the lease of such a replica. It is not renewed after more entries than `entries_max`.
+    pub(crate) fn grant(
+        &mut self,
+        core: &Core<impl StateMachine>,
+        holder: ReplicaId,
+        entries_max: u64,
+    ) -> Option<ReadLease> {
+        let (now, last) = (core.clock().monotonic(), core.group.last_index());
+        let Grants { running, paused_until, .. } = self;
         paused_until.retain(|_, until| now < *until);
         let earlier = running.get(&holder);
         if earlier.is_some_and(|grant| last.get().saturating_sub(grant.renewed_at.get()) > entries_max) {
             paused_until.insert(holder, now + PAUSE);
         }
-        let until = self.shared.lease.end().min(now + READ_LEASE_MAX);
+        let until = core.shared.lease.end().min(now + READ_LEASE_MAX);
         if until <= now || paused_until.contains_key(&holder) {
             return None;
         }
         let (covered, late_since) = earlier.map_or((last, None), |grant| (grant.covered, grant.late_since));
         running.insert(holder, Grant { until, covered, renewed_at: last, delay: Duration::ZERO, late_since });
-        self.publish_announced();
+        self.publish_announced(core);
         Some(ReadLease { index: covered, duration_ms: until.since(now).as_millis() as u64 })
     }
 
     /// Passes a peer's message to the group, as far as the leases allow it.
-    pub(super) fn step_within_leases(&mut self, message: Message) {
-        if self.grants.running.is_empty() {
-            return self.group.step(message, self.context.options.entropy.as_ref());
+    pub(crate) fn step_within_leases(&mut self, core: &mut Core<impl StateMachine>, message: Message) {
+        if self.running.is_empty() {
+            return core.step(message);
         }
-        let acknowledges = is_acknowledgement(&message) && message.term == self.group.term().get();
-        if acknowledges && !self.context.has_bug(Bug::CommitWithoutLeaseHolder) {
-            if let Some(grant) = self.grants.running.get_mut(&ReplicaId(message.from)) {
+        let acknowledges = is_acknowledgement(&message) && message.term == core.group.term().get();
+        if acknowledges && !core.has_bug(Bug::CommitWithoutLeaseHolder) {
+            if let Some(grant) = self.running.get_mut(&ReplicaId(message.from)) {
                 grant.covered = grant.covered.max(LogIndex(message.index));
             }
-            if self.grants.delayed.get(&message.from).is_none_or(|earlier| earlier.index < message.index) {
-                self.grants.delayed.insert(message.from, message);
+            if self.delayed.get(&message.from).is_none_or(|earlier| earlier.index < message.index) {
+                self.delayed.insert(message.from, message);
             }
-            self.release_acknowledgements();
-        } else if !begins_election(&message) || self.context.has_bug(Bug::TransferDuringReadLease) {
-            self.group.step(message, self.context.options.entropy.as_ref());
+            self.release_acknowledgements(core);
+        } else if !begins_election(&message) || core.has_bug(Bug::TransferDuringReadLease) {
+            core.step(message);
         }
     }
 
     /// Tells the group of the delayed acknowledgements, up to the entry that all holders have.
-    fn release_acknowledgements(&mut self) {
-        self.grants.advance(self.context.options.clock.monotonic());
-        let commit_max = self.grants.commit_max();
-        self.grants.delayed.retain(|_, message| {
+    fn release_acknowledgements(&mut self, core: &mut Core<impl StateMachine>) {
+        self.advance(core.clock().monotonic());
+        let commit_max = self.commit_max();
+        self.delayed.retain(|_, message| {
             let part = Message { index: message.index.min(commit_max), ..message.clone() };
-            self.group.step(part, self.context.options.entropy.as_ref());
+            core.step(part);
             message.index > commit_max
         });
     }
 
     /// Called before messages leave. The group may have committed entries that are not durable here yet.
-    pub(super) fn publish_announced(&self) {
-        if !self.grants.running.is_empty() && !self.context.has_bug(Bug::LeaderBehindLeaseHolder) {
-            self.shared.announced.raise(self.group.commit().get());
-        }
-    }
-
-    /// Called before a message of a follower leaves.
-    pub(super) fn publish_acknowledged(&self, message: &Message) {
-        if is_acknowledgement(message) && !self.context.has_bug(Bug::LeasedReadBeforeApply) {
-            self.shared.read_lease.acknowledged.raise(message.index);
+    pub(crate) fn publish_announced(&self, core: &Core<impl StateMachine>) {
+        if !self.running.is_empty() && !core.has_bug(Bug::LeaderBehindLeaseHolder) {
+            core.shared.announced.raise(core.group.commit().get());
         }
     }
 
     /// Whether a transfer of leadership has to wait for leases. It then begins with the tick after their end.
-    pub(super) fn postpones_transfer(&mut self, to: ReplicaId) -> bool {
-        let waits = !self.grants.running.is_empty() && !self.context.has_bug(Bug::TransferDuringReadLease);
-        self.grants.successor = waits.then_some(to);
+    pub(crate) fn postpones_transfer(&mut self, core: &Core<impl StateMachine>, to: ReplicaId) -> bool {
+        let waits = !self.running.is_empty() && !core.has_bug(Bug::TransferDuringReadLease);
+        self.successor = waits.then_some(to);
         waits
     }
 
-    /// Called with each tick.
-    pub(super) fn watch_read_leases(&mut self) {
-        if !self.grants.running.is_empty() {
-            self.release_acknowledgements();
+    /// Returns the successor of a postponed transfer, to try it again.
+    pub(crate) fn tick(&mut self, core: &mut Core<impl StateMachine>) -> Option<ReplicaId> {
+        if !self.running.is_empty() {
+            self.release_acknowledgements(core);
         }
-        if let Some(successor) = self.grants.successor.take() {
-            self.transfer_to(successor);
-        }
+        self.successor.take()
+    }
+}
+
+/// Called before a message of a follower leaves.
+pub(crate) fn publish_acknowledged(core: &Core<impl StateMachine>, message: &Message) {
+    if is_acknowledgement(message) && !core.has_bug(Bug::LeasedReadBeforeApply) {
+        core.shared.read_lease.acknowledged.raise(message.index);
     }
 }
 

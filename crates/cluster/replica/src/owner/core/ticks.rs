@@ -1,17 +1,15 @@
-//! When the clock of a replica's group ticks, and what the owner loop does then.
+//! When the clock of a replica's group ticks.
 //!
 //! All groups of a node tick at the same moments. So an idle node wakes up once a tick, not once for each group, and
 //! the messages of all groups share frames. Always holds: missed ticks are never caught up. However late some ticks
 //! are, any `n` ticks after one take at least `n` times [`TICK_MS`] less [`TICK_SLACK_MS`]. Leases rely on that.
 
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::Owner;
-use crate::bugs::Bug;
+use super::Core;
 use crate::group::{HEARTBEAT_TICKS, TICK_MS, TICK_SLACK_MS};
 use crate::machine::StateMachine;
 
@@ -30,7 +28,7 @@ const ROUND_TRIP_TICKS: u64 = 8;
 
 /// The ticks of an owner loop.
 #[derive(Default)]
-pub(super) struct TickCounts {
+pub(crate) struct TickCounts {
     /// Ticks since the replica was opened.
     now: u64,
     /// Whether the next tick does not count.
@@ -38,23 +36,28 @@ pub(super) struct TickCounts {
     /// Ticks since the replica was asked to stop.
     stopping: u64,
     /// The longest round trip to another voter.
-    pub(super) round_trip: Duration,
+    round_trip: Duration,
     /// The peak of the round trips to the leader. An overloaded leader sends its heartbeats late, and an election would only pass its
     /// load to a node with cold caches.
     leader_peak: Duration,
 }
 
 impl TickCounts {
-    pub(super) fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.now
     }
 
-    pub(super) fn has_waited_to_stop(&self) -> bool {
+    /// Whether the round trip to another voter is known to take any time.
+    pub(crate) fn has_round_trip(&self) -> bool {
+        !self.round_trip.is_zero()
+    }
+
+    pub(crate) fn has_waited_to_stop(&self) -> bool {
         self.stopping >= STOPPING_TICKS_MAX * self.timeout_factor()
     }
 
     /// How many times longer the group's timeouts are than among near nodes.
-    pub(super) fn timeout_factor(&self) -> u64 {
+    pub(crate) fn timeout_factor(&self) -> u64 {
         1 + self.round_trip.as_millis() as u64 / ROUND_TRIP_STEP_MS
     }
 
@@ -64,21 +67,20 @@ impl TickCounts {
     }
 }
 
-impl<M: StateMachine> Owner<M> {
-    /// Handles the node's tick of this number.
-    pub(super) fn tick(&mut self, number: u64) {
+impl<M: StateMachine> Core<M> {
+    /// Gives the group the node's tick of this number. Returns whether it sends heartbeats, or `None` if the tick does not count.
+    pub(crate) fn tick(&mut self, number: u64) -> Option<bool> {
         if std::mem::take(&mut self.ticks.skips_next) {
-            return;
+            return None;
         }
-        self.count_idle_tick();
+
         if self.ticks.now.is_multiple_of(ROUND_TRIP_TICKS) {
-            let (members, transport) = (self.memberships.current(), &self.context.options.transport);
-            let nodes = members.voters.iter().filter_map(|voter| members.nodes.get(voter));
-            self.ticks.round_trip = nodes.map(|node| transport.round_trip(*node)).max().unwrap_or_default();
+            let round_trips = self.members().voters.iter().map(|voter| self.round_trip(*voter));
+            self.ticks.round_trip = round_trips.max().unwrap_or_default();
         }
         // A peak that delays elections is looked at in each tick, so that it ends as soon as the leader's connection does.
         if self.ticks.now.is_multiple_of(HEARTBEAT_TICKS) || self.ticks.election_factor() > 1 {
-            let (members, transport) = (self.memberships.current(), &self.context.options.transport);
+            let (members, transport) = (self.members(), &self.context.options.transport);
             let leader = self.group.other_leader().and_then(|leader| members.nodes.get(&leader));
             self.ticks.leader_peak = leader.map_or(Duration::ZERO, |node| transport.peak_round_trip(*node));
         }
@@ -89,33 +91,13 @@ impl<M: StateMachine> Owner<M> {
         // The heartbeats of all groups leave in the same ticks of the node, so that they share frames.
         self.ticks.skips_next = sends_heartbeats && !number.is_multiple_of(HEARTBEAT_TICKS);
         self.ticks.now += 1;
-        self.ticks.stopping += u64::from(self.shared.stopping.load(Ordering::SeqCst));
-        if M::IS_WITNESS {
-            self.campaign_if_ahead();
-        }
-        self.update_role();
-        let has_primary = self.other_primary().is_some();
-        if let Some(follower) = self.role.follower_mut() {
-            follower.tick(has_primary);
-        }
-        if self.group.other_leader().is_none() {
-            self.search_leader();
-        }
-        let needs_lease = !M::IS_WITNESS || self.context.has_bug(Bug::WitnessHoldsLease);
-        if sends_heartbeats && !self.group.is_sole_voter() && needs_lease {
-            // Extends the lease before it ends.
-            self.prove(false);
-        }
-        self.watch_read_leases();
-        self.watch_log();
-        self.watch_commits();
-        self.watch_space();
-        self.watch_witnesses(sends_heartbeats);
+        self.ticks.stopping += u64::from(self.is_stopping());
+        Some(sends_heartbeats)
     }
 }
 
 /// A timer for the ticks of one group.
-pub(super) struct Ticks {
+pub(crate) struct Ticks {
     /// The first tick of the node.
     origin: Instant,
     /// When the next tick is due, in milliseconds since the origin.
@@ -125,14 +107,14 @@ pub(super) struct Ticks {
 
 impl Ticks {
     /// The first tick comes about [`TICK_MS`] from now.
-    pub(super) fn new(origin: Instant) -> Ticks {
+    pub(crate) fn new(origin: Instant) -> Ticks {
         let due_ms = next_ms(now_ms(origin));
         Ticks { origin, due_ms, sleep: Box::pin(sleep_until(origin + Duration::from_millis(due_ms))) }
     }
 
     /// Waits for the next tick, and returns its approximate number among the ticks of the node. No tick is lost when
     /// the future is dropped.
-    pub(super) async fn tick(&mut self) -> u64 {
+    pub(crate) async fn tick(&mut self) -> u64 {
         self.sleep.as_mut().await;
         let number = self.due_ms / TICK_MS;
         self.restart();
@@ -140,7 +122,7 @@ impl Ticks {
     }
 
     /// The next tick comes about [`TICK_MS`] from now.
-    pub(super) fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.due_ms = next_ms(now_ms(self.origin));
         self.sleep.as_mut().reset(self.origin + Duration::from_millis(self.due_ms));
     }
@@ -148,7 +130,7 @@ impl Ticks {
 
 /// When non-urgent messages leave a node: together with its next tick, at most [`TICK_MS`] from now. So they wake up
 /// neither this node nor others more often.
-pub(super) fn departure(origin: Instant) -> Instant {
+pub(crate) fn departure(origin: Instant) -> Instant {
     origin + Duration::from_millis(departure_ms(now_ms(origin)))
 }
 
