@@ -61,18 +61,36 @@ pub(crate) struct Gather {
     has_begun: bool,
     /// Whether the first replies are complete. Until then nothing was passed on, and the read can begin again.
     has_replies: bool,
-    /// Whether it reads only a range of hashes, which means nothing in another collection.
-    is_chunk: bool,
+    selection: Selection,
     /// Whether `scan` no longer shares the memory of the client's message.
     is_detached: bool,
     /// The connections that were lost during the client's current request.
     losses: u32,
-    /// The route of a read by unique keys, until its first replies count.
-    by_keys: Option<Box<Routed>>,
-    /// Whether its route has named no unique keys, for example because one shard had them all.
-    lacks_keys: bool,
     /// The memory of the buffers.
     memory: Reservation,
+}
+
+/// By what a read selects its shards.
+enum Selection {
+    /// Its route has named no unique keys, for example because one shard had them all.
+    Filter,
+    /// Unique keys. It has their route until the first replies count.
+    Keys(Option<Box<Routed>>),
+    /// A range of hashes, which means nothing in another collection.
+    Chunk,
+}
+
+/// Where the next documents of a part come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// A new scan of its target.
+    Scan,
+    /// A cursor on a node.
+    Cursor(NodeId, CursorId),
+    /// Its shards must be looked up again.
+    Lost,
+    /// There are none beyond its buffer.
+    Done,
 }
 
 /// The documents in a range of hashes.
@@ -83,16 +101,12 @@ struct Part {
     earlier: Vec<HashScope>,
     /// The shard that has the documents of the range, and further ones that are read as one with it.
     target: RouteTarget,
-    /// Whether these must be looked up again.
-    is_lost: bool,
+    source: Source,
     /// Whether the shard also has documents outside of the range.
     is_scoped: bool,
-    /// The cursor for the next batch, and its node.
-    cursor: Option<(NodeId, CursorId)>,
     /// The position after which to continue without a cursor. `None` at the start.
     position: Option<Bytes>,
     buffer: Buffer,
-    is_done: bool,
 }
 
 impl Part {
@@ -102,12 +116,10 @@ impl Part {
             range: target.first.placement().hashes,
             earlier: Vec::new(),
             target,
-            is_lost: false,
+            source: Source::Scan,
             is_scoped: false,
-            cursor: None,
             position: None,
             buffer: Buffer::default(),
-            is_done: false,
         }
     }
 
@@ -115,12 +127,16 @@ impl Part {
         HashScope { key: ShardKey::from(self.shard_key.clone()), range: self.range }
     }
 
+    fn is_done(&self) -> bool {
+        self.source == Source::Done
+    }
+
     fn is_at_start(&self) -> bool {
-        self.cursor.is_none() && self.position.is_none() && self.buffer.is_empty()
+        !matches!(self.source, Source::Cursor(..)) && self.position.is_none() && self.buffer.is_empty()
     }
 
     fn needs_more(&self, grouped: bool) -> bool {
-        (self.buffer.is_empty() || grouped) && !self.is_done
+        (self.buffer.is_empty() || grouped) && !self.is_done()
     }
 
     /// Divides the part among the shards that have its documents according to `record`.
@@ -151,16 +167,18 @@ impl Part {
         };
         mapped_shards(record).into_iter().filter_map(cut).collect()
     }
-}
 
-impl Part {
     fn take(&mut self, node: NodeId, reply: ScanReply) -> Result<()> {
         let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
         self.buffer.extend(ranks.zip(reply.documents));
-        (self.is_done, self.target.placed) = (reply.is_done, None);
-        self.cursor = reply.cursor.map(|cursor| (node, cursor));
+        self.target.placed = None;
+        self.source = match reply.cursor {
+            _ if reply.is_done => Source::Done,
+            Some(cursor) => Source::Cursor(node, cursor),
+            None => Source::Scan,
+        };
         self.position = (!reply.position.is_empty()).then_some(reply.position);
-        if self.is_done { self.buffer.finish() } else { Ok(()) }
+        if self.is_done() { self.buffer.finish() } else { Ok(()) }
     }
 }
 
@@ -186,18 +204,19 @@ impl Gather {
             at: cx.at.for_cursor(),
             has_begun: false,
             has_replies: false,
-            is_chunk: false,
             is_detached: false,
             losses: 0,
-            lacks_keys: routed.route.keys.is_none(),
-            by_keys: routed.route.keys.is_some().then(|| Box::new(routed)),
+            selection: match routed.route.keys {
+                Some(_) => Selection::Keys(Some(Box::new(routed))),
+                None => Selection::Filter,
+            },
             memory: dispatcher.cluster().contexts.memory_of(cx).reservation(),
         }
     }
 
-    /// The read of only the documents in a range of hashes.
+    /// The read of only the documents in a range of hashes. Its route must name no unique keys.
     pub(super) fn of_hashes(mut self, hashes: HashRange) -> Gather {
-        self.is_chunk = true;
+        self.selection = Selection::Chunk;
         let owner = Part::whole(RouteTarget::of_primary(owner_of(&self.record, hashes.first)));
         self.parts =
             Part { shard_key: self.record.shown_fields(), ..owner }.relocated_range(hashes, &self.record);
@@ -210,7 +229,9 @@ impl Gather {
         cx: &OperationContext,
         wanted: usize,
     ) -> Result<(Vec<DocBuf>, Flow)> {
-        if let Some(routed) = self.by_keys.take() {
+        if let Selection::Keys(route) = &mut self.selection
+            && let Some(routed) = route.take()
+        {
             self.ask_by_keys(cx, *routed, wanted).boxed().await?;
         }
         // A client that wants an empty first batch still learns whether its read is valid.
@@ -275,6 +296,10 @@ impl Gather {
     /// The context of the client's current request, with the guarantees of its first.
     fn own_context(&self, cx: &OperationContext) -> OperationContext {
         OperationContext { reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() }
+    }
+
+    fn is_chunk(&self) -> bool {
+        matches!(self.selection, Selection::Chunk)
     }
 
     /// Whether the rows of several parts are merged by their ranks.
@@ -344,7 +369,7 @@ impl Gather {
     async fn ask_parts(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
         let (dispatcher, cx) = (Arc::clone(&self.dispatcher), &self.own_context(cx));
         let layout = |gather: &Gather| (gather.record.id, gather.record.shard_map.epoch);
-        let planned = (self.lacks_keys && !self.has_begun && !self.is_chunk).then(|| layout(self));
+        let planned = (matches!(self.selection, Selection::Filter) && !self.has_begun).then(|| layout(self));
         let (retries, refill) = (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
         let mut asked = retries.run(&dispatcher.cluster().catalog, cx, refill).await;
         if asked.is_ok() && planned.is_some_and(|planned| planned != layout(self)) {
@@ -421,7 +446,7 @@ impl Gather {
 
     /// Looks up the shards of parts that have lost theirs.
     async fn locate_parts(&mut self, cx: &OperationContext) -> Result<()> {
-        if self.parts.iter().all(|part| part.is_done || !part.is_lost) {
+        if self.parts.iter().all(|part| part.source != Source::Lost) {
             return Ok(());
         }
         let find = |catalog: &Catalog| {
@@ -442,14 +467,14 @@ impl Gather {
         };
         let record = &self.dispatcher.cluster().names.after_seal(cx, Arc::clone(record)).await;
         // Under another key, each part would be divided among all shards. And a part cannot tell that there are no strays.
-        let has_new_key = !self.has_replies && !self.is_chunk && record.shard_key != self.record.shard_key;
+        let has_new_key = !self.has_replies && !self.is_chunk() && record.shard_key != self.record.shard_key;
         self.record = Arc::clone(record);
         if has_new_key || self.parts.iter().any(|part| part.target.is_home()) {
             return self.plan_again(cx);
         }
         let mut parts = Vec::with_capacity(self.parts.len());
         for part in self.parts.drain(..) {
-            if part.is_done || !part.is_lost {
+            if part.source != Source::Lost {
                 parts.push(part);
             } else {
                 // Its buffer is empty: a part is asked for more only after its documents were returned.
@@ -480,7 +505,7 @@ impl Gather {
     /// Called when the collection was dropped or renamed. If the read has found no documents yet, it starts again in the
     /// collection that now has the name. Otherwise it fails with `QueryPlanKilled` (175).
     fn restart(&mut self, record: Option<&Arc<CollectionRecord>>) -> Result<()> {
-        if self.has_begun || self.is_chunk {
+        if self.has_begun || self.is_chunk() {
             return Err(dropped(&self.record));
         }
         self.end();
@@ -518,12 +543,12 @@ impl Gather {
         let Some(area) = self.dispatcher.cluster().contexts.spill_area(&self.scan.read) else {
             return Ok(());
         };
-        self.parts.iter_mut().filter(|part| !part.is_done).try_for_each(|part| part.buffer.spill(area))
+        self.parts.iter_mut().filter(|part| !part.is_done()).try_for_each(|part| part.buffer.spill(area))
     }
 
     /// Whether all buffers are empty and no part can have more documents.
     fn is_exhausted(&self) -> bool {
-        self.parts.iter().all(|part| part.is_done && part.buffer.is_empty())
+        self.parts.iter().all(|part| part.is_done() && part.buffer.is_empty())
     }
 
     fn needs_more(&self) -> bool {
@@ -540,7 +565,7 @@ impl Gather {
     fn next_part(&self) -> Option<usize> {
         let parts = self.parts.iter().enumerate();
         if !self.is_ranked() {
-            let has_some = |part: &Part| !part.buffer.is_empty() && (part.is_done || !self.grouped);
+            let has_some = |part: &Part| !part.buffer.is_empty() && (part.is_done() || !self.grouped);
             return parts.filter(|(_, part)| has_some(part)).map(|(at, _)| at).next();
         }
         if self.needs_more() {
@@ -566,7 +591,7 @@ impl Gather {
     /// The next request for a part.
     fn call(&self, at: usize, size: ScanSize) -> Option<ShardCall> {
         let part = self.parts.get(at)?;
-        if let Some((node, cursor)) = part.cursor {
+        if let Source::Cursor(node, cursor) = part.source {
             let operation = Operation::Continue { namespace: self.scan.namespace.to_string(), cursor, size };
             return Some(ShardCall {
                 node: Some(node),
@@ -607,7 +632,7 @@ impl Gather {
     /// Lets a part continue elsewhere, because its cursor or its shard is lost.
     fn forget_cursor(&mut self, at: usize) {
         if let Some(part) = self.parts.get_mut(at) {
-            (part.cursor, part.is_lost) = (None, true);
+            part.source = Source::Lost;
             if self.grouped {
                 // None of its results were used, so it starts again.
                 (part.position, part.buffer) = (None, Buffer::default());
@@ -615,20 +640,15 @@ impl Gather {
         }
     }
 
-    /// Ends the read, because no more documents are wanted.
+    /// Ends the read, because no more documents are wanted. The shards' nodes would otherwise keep its cursors until they expire.
     fn end(&mut self) {
-        self.close_cursors();
-        self.parts.clear();
-    }
-
-    /// Closes the cursors on the shards' nodes, which would otherwise keep them until they expire.
-    fn close_cursors(&mut self) {
-        for part in &mut self.parts {
-            if let Some((node, cursor)) = part.cursor.take() {
+        for part in &self.parts {
+            if let Source::Cursor(node, cursor) = part.source {
                 let namespace = self.scan.namespace.to_string();
                 self.dispatcher.close_cursor(node, part.target.first.shard, namespace, cursor);
             }
         }
+        self.parts.clear();
     }
 }
 
@@ -696,7 +716,7 @@ impl Operator<RouterContext> for Gather {
 
 impl Drop for Gather {
     fn drop(&mut self) {
-        self.close_cursors();
+        self.end();
     }
 }
 
