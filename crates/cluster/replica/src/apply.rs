@@ -6,7 +6,6 @@
 //! a fault or the replica is damaged. An open read time never lies between two entries of one batch (`read_times`).
 //! An entry with deltas is the first of its batch, so the store has their bases, and one such entry at a time is expanded.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -22,7 +21,7 @@ use crate::host_context::HostContext;
 use crate::machine::StateMachine;
 use crate::membership::MEMBERSHIP_KEY;
 use crate::metrics::count;
-use crate::shared::Shared;
+use crate::shared::{Published, Shared};
 use crate::trace::Event;
 
 /// Up to this many bytes of entries take less time to apply than to wake another thread for them.
@@ -77,7 +76,8 @@ impl Drop for PanicGuard<'_> {
 /// Applies the entries of one replica.
 pub(crate) struct Applier<M: StateMachine> {
     context: Arc<HostContext>,
-    shared: Arc<Shared<M::State>>,
+    shared: Arc<Shared>,
+    pub(crate) published: Arc<Published<M::State>>,
     slot: Arc<Slot>,
     /// Submissions that another thread has not finished.
     queued: AtomicUsize,
@@ -85,17 +85,17 @@ pub(crate) struct Applier<M: StateMachine> {
     reads_ahead: AtomicUsize,
     /// The batch that the injected bug holds back.
     delayed: parking_lot::Mutex<KvBatch>,
-    machine: PhantomData<fn() -> M>,
 }
 
 impl<M: StateMachine> Applier<M> {
     pub(crate) fn new(
         context: Arc<HostContext>,
-        shared: Arc<Shared<M::State>>,
+        shared: Arc<Shared>,
+        published: Arc<Published<M::State>>,
         slot: Arc<Slot>,
     ) -> Applier<M> {
         let (queued, reads_ahead, delayed) = Default::default();
-        Applier { context, shared, slot, queued, reads_ahead, delayed, machine: PhantomData }
+        Applier { context, shared, published, slot, queued, reads_ahead, delayed }
     }
 
     /// Applies or queues entries that follow those of the last call. Never waits for the store.
@@ -237,7 +237,7 @@ impl<M: StateMachine> Applier<M> {
     fn keep_state_before(&self, next: Timestamp) -> storage::Result<()> {
         let view = self.context.options.store.view(self.shared.name)?;
         let applied = self.shared.applied_time.time();
-        self.context.read_times.keep(self.shared.name.shard, applied, next, &(view, self.shared.state()));
+        self.context.read_times.keep(self.shared.name.shard, applied, next, &(view, self.published.state()));
         Ok(())
     }
 
@@ -250,14 +250,14 @@ impl<M: StateMachine> Applier<M> {
         apply: Apply,
     ) -> storage::Result<()> {
         let shared = &self.shared;
-        let next_state = M::next_state(&shared.state(), &batch)?;
+        let next_state = M::next_state(&self.published.state(), &batch)?;
         let held =
             next_state.as_ref().map(M::held_open).filter(|_| !self.context.has_bug(Bug::ClosedOverPrepared));
         let changes = batch.ops.len();
         let batch = self.swap_delayed(batch);
         let change = || apply(self.context.options.store.as_ref(), shared.name, &batch, last);
         match next_state {
-            Some(state) => shared.change_together(state, change)?,
+            Some(state) => self.published.change_together(state, change)?,
             None => change()?,
         }
         shared.unflushed.store(true, Ordering::SeqCst);

@@ -1,6 +1,7 @@
 //! A node's budget for entries that are in memory because its store has not applied them (`docs/decisions/137-unapplied-entries.md`).
 //!
-//! A client is answered when its entry is committed, so only this budget slows clients that outrun the store. `owner::admission` enforces it.
+//! A client is answered when its entry is committed, so only this budget slows clients that outrun the store.
+//! `owner::leader::admission` and `owner::replication::backlog` enforce it.
 //!
 //! - The leaders share three quarters. The size of an entry is known only after its evaluation, so a leader needs room, and reserves none.
 //! - From one half on, a leader waits for its own entries. The remainder is for leaders that have hardly any, at last in a queue.
@@ -49,7 +50,7 @@ impl Backlog {
         self.committed.load(Ordering::Relaxed) > self.bytes_max
     }
 
-    /// Whether followers drop entries. Their request may be lost, and older programs ignore it.
+    /// Whether followers drop entries. Their request may be lost.
     pub(crate) fn overflows(&self) -> bool {
         self.committed.load(Ordering::Relaxed) > 2 * self.bytes_max
     }

@@ -11,6 +11,7 @@ pub(crate) mod log_store;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Entropy, LogIndex, MonoTime, ReplicaId, Term};
@@ -74,6 +75,7 @@ pub(crate) struct Group {
     silent_ticks: usize,
     /// What this replica adds to its election timeouts.
     delay_ticks: usize,
+    entropy: Arc<dyn Entropy>,
 }
 
 /// What the library wants done.
@@ -128,7 +130,7 @@ impl Group {
         applied: LogIndex,
         restarted: bool,
         is_witness: bool,
-        entropy: &dyn Entropy,
+        entropy: Arc<dyn Entropy>,
     ) -> storage::Result<Group> {
         let counts = log.bug.is(Bug::CommitByCounting);
         let delay_ticks = if is_witness { WITNESS_DELAY_TICKS } else { 0 };
@@ -162,8 +164,9 @@ impl Group {
             returned: applied.get(),
             silent_ticks,
             delay_ticks,
+            entropy,
         };
-        group.draw_election_timeout(entropy);
+        group.draw_election_timeout();
         Ok(group)
     }
 
@@ -272,11 +275,11 @@ impl Group {
     }
 
     /// Starts an election now, without waiting for a timeout.
-    pub(crate) fn campaign(&mut self, entropy: &dyn Entropy) -> storage::Result<()> {
+    pub(crate) fn campaign(&mut self) -> storage::Result<()> {
         if !self.may_campaign() {
             return Ok(());
         }
-        self.stepping(entropy, |raw| raw.campaign())
+        self.stepping(|raw| raw.campaign())
             .map_err(|error| Fault::corruption(format!("an election cannot start: {error}")))
     }
 
@@ -299,12 +302,12 @@ impl Group {
     }
 
     /// Advances the clock by one tick. Returns whether this replica leads and sends heartbeats now.
-    pub(crate) fn tick(&mut self, entropy: &dyn Entropy) -> bool {
+    pub(crate) fn tick(&mut self) -> bool {
         self.silent_ticks = self.silent_ticks.saturating_sub(1);
         if !self.may_campaign() {
             return false;
         }
-        self.stepping(entropy, RawNode::tick);
+        self.stepping(RawNode::tick);
         self.leads() && self.raw.raft.heartbeat_elapsed() == 0
     }
 
@@ -322,7 +325,7 @@ impl Group {
     }
 
     /// Begins or repeats a pre-vote, unless this replica's promise to its leader still holds.
-    pub(crate) fn campaign_if_free(&mut self, entropy: &dyn Entropy) {
+    pub(crate) fn campaign_if_free(&mut self) {
         let raft = &self.raw.raft;
         // A replica that has just voted leaves its candidate the time to win.
         let is_free = match raft.state {
@@ -331,7 +334,7 @@ impl Group {
         };
         if is_free && raft.promotable() && self.silent_ticks == 0 {
             // If the library refuses, the timer starts the next campaign.
-            let _ = self.campaign(entropy);
+            let _ = self.campaign();
         }
     }
 
@@ -343,20 +346,20 @@ impl Group {
     }
 
     /// Handles a message from a peer, which [`Group::check`] has accepted.
-    pub(crate) fn step(&mut self, message: Message, entropy: &dyn Entropy) {
+    pub(crate) fn step(&mut self, message: Message) {
         if begins_election(&message) && self.silent_ticks > 0 {
             return;
         }
-        self.withdraw_for(&message, entropy);
+        self.withdraw_for(&message);
         let appended = message.entries.last().filter(|_| self.has_bug(Bug::AppendTruncates)).cloned();
         // The library returns an error for messages that it drops. Raft allows that messages are lost.
-        let _ = self.stepping(entropy, |raw| raw.step(message));
+        let _ = self.stepping(|raw| raw.step(message));
         self.truncate_after(appended);
     }
 
     /// Ends this replica's pre-vote if the message is that of a better rival: one with a newer log, or the same log and a lower id. Each
     /// would grant the other's pre-vote, and then both would vote for themselves (`docs/decisions/007-staggered-elections.md`).
-    fn withdraw_for(&mut self, message: &Message, entropy: &dyn Entropy) {
+    fn withdraw_for(&mut self, message: &Message) {
         let raft = &self.raw.raft;
         if raft.state == StateRole::PreCandidate
             && message.get_msg_type() == MessageType::MsgRequestPreVote
@@ -365,7 +368,7 @@ impl Group {
                 > (raft.raft_log.last_term(), raft.raft_log.last_index(), Reverse(raft.id))
         {
             let (term, elapsed) = (raft.term, raft.election_elapsed);
-            self.stepping(entropy, |raw| raw.raft.become_follower(term, raft::INVALID_ID));
+            self.stepping(|raw| raw.raft.become_follower(term, raft::INVALID_ID));
             // A rival that cannot win must not delay the next attempt.
             self.raw.raft.election_elapsed = elapsed;
         }
@@ -459,9 +462,9 @@ impl Group {
     }
 
     /// Becomes a follower without a leader.
-    pub(crate) fn step_down(&mut self, entropy: &dyn Entropy) {
+    pub(crate) fn step_down(&mut self) {
         let term = self.raw.raft.term;
-        self.stepping(entropy, |raw| raw.raft.become_follower(term, raft::INVALID_ID));
+        self.stepping(|raw| raw.raft.become_follower(term, raft::INVALID_ID));
     }
 
     /// A message of this replica in its current term, without any content.
@@ -558,25 +561,22 @@ impl Group {
     }
 
     /// Replaces the timeout that the library drew: its randomness would make runs of the simulator differ.
-    fn draw_election_timeout(&mut self, entropy: &dyn Entropy) {
-        self.raw.raft.set_randomized_election_timeout(draw_timeout(entropy) + self.delay_ticks);
+    fn draw_election_timeout(&mut self) {
+        let spread = self.entropy.below((ELECTION_TICKS_MAX - ELECTION_TICKS) as u64);
+        let spread = usize::try_from(spread).expect("below the number of ticks");
+        self.raw.raft.set_randomized_election_timeout(ELECTION_TICKS + spread + self.delay_ticks);
     }
 
     /// Runs a step of the library. If it changes role or term, the library draws an election timeout, which has to be
     /// replaced.
-    fn stepping<R>(&mut self, entropy: &dyn Entropy, step: impl FnOnce(&mut RawNode<LogStore>) -> R) -> R {
+    fn stepping<R>(&mut self, step: impl FnOnce(&mut RawNode<LogStore>) -> R) -> R {
         let before = (self.raw.raft.term, self.raw.raft.state);
         let result = step(&mut self.raw);
         if before != (self.raw.raft.term, self.raw.raft.state) {
-            self.draw_election_timeout(entropy);
+            self.draw_election_timeout();
         }
         result
     }
-}
-
-fn draw_timeout(entropy: &dyn Entropy) -> usize {
-    let spread = entropy.below((ELECTION_TICKS_MAX - ELECTION_TICKS) as u64);
-    ELECTION_TICKS + usize::try_from(spread).expect("below the number of ticks")
 }
 
 fn decode_proof(state: &ReadState) -> Option<(Term, MonoTime)> {
@@ -589,4 +589,9 @@ fn decode_proof(state: &ReadState) -> Option<(Term, MonoTime)> {
 /// Whether somebody waits for the round that a heartbeat, or the response to one, belongs to.
 pub(crate) fn is_awaited(message: &Message) -> bool {
     message.context.len() == PROOF_CONTEXT_BYTES && message.context.last() == Some(&AWAITED)
+}
+
+/// A response to a message in that message's term, without any content.
+pub(crate) fn response_to(message: &Message, msg_type: MessageType) -> Message {
+    Message { msg_type, from: message.to, to: message.from, term: message.term, ..Message::default() }
 }

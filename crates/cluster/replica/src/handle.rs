@@ -26,7 +26,7 @@ use crate::machine::{ReadView, StateMachine};
 use crate::membership::{MemberChange, Membership};
 use crate::metrics::count;
 use crate::pace::Bill;
-use crate::shared::{Shared, nanos};
+use crate::shared::{Published, Shared, nanos, wait_until};
 
 /// How long [`ReplicaHandle::changed`] takes on a replica that has ended.
 const ENDED_PAUSE: Duration = Duration::from_millis(10);
@@ -37,7 +37,8 @@ const LEADER_WAIT_MS: u64 = 5_000;
 /// Access to one replica.
 pub struct ReplicaHandle<M: StateMachine> {
     pub(crate) context: Arc<HostContext>,
-    pub(crate) shared: Arc<Shared<M::State>>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) published: Arc<Published<M::State>>,
     pub(crate) owner: InboxSender<M>,
 }
 
@@ -46,20 +47,13 @@ impl<M: StateMachine> Clone for ReplicaHandle<M> {
         ReplicaHandle {
             context: self.context.clone(),
             shared: self.shared.clone(),
+            published: self.published.clone(),
             owner: self.owner.clone(),
         }
     }
 }
 
 impl<M: StateMachine> ReplicaHandle<M> {
-    pub(crate) fn new(
-        context: Arc<HostContext>,
-        shared: Arc<Shared<M::State>>,
-        owner: InboxSender<M>,
-    ) -> ReplicaHandle<M> {
-        ReplicaHandle { context, shared, owner }
-    }
-
     /// The shard.
     pub fn shard(&self) -> ShardId {
         self.shared.name.shard
@@ -141,11 +135,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         from: Arc<Membership>,
         changes: Vec<MemberChange>,
     ) -> base::Result<LogIndex> {
-        let (answer, answered) = oneshot::channel();
-        if self.owner.controls.send(Control::ChangeMembership(from, changes, answer)).await.is_err() {
-            return Err(self.gone());
-        }
-        answered.await.unwrap_or_else(|_| Err(self.interrupted()))
+        self.ask(|answer| Control::ChangeMembership(from, changes, answer)).await?
     }
 
     /// Waits until this many copies have fsynced everything that is committed now. Fails as stale unless this replica leads meanwhile.
@@ -153,11 +143,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         if copies <= 2 && self.is_leader() && self.shared.on_two_copies.index() >= self.commit_index() {
             return Ok(());
         }
-        let (answer, answered) = oneshot::channel();
-        if self.owner.controls.send(Control::AwaitCopies(copies, answer)).await.is_err() {
-            return Err(self.not_primary());
-        }
-        answered.await.unwrap_or_else(|_| Err(self.not_primary()))
+        self.ask(|answer| Control::AwaitCopies(copies, answer)).await.map_err(|_| self.not_primary())?
     }
 
     /// Transfers leadership to another voter, if this replica leads.
@@ -186,24 +172,20 @@ impl<M: StateMachine> ReplicaHandle<M> {
 
     /// Up to which index the log of each member is known to match this one's. Empty if this replica does not lead.
     pub async fn progress(&self) -> BTreeMap<ReplicaId, LogIndex> {
-        self.ask_progress(Control::Progress).await
+        self.ask(Control::Progress).await.unwrap_or_default()
     }
 
     /// The same, only for this replica and the members that have sent it a message within an election timeout. In a
     /// quiesced group there are none.
     pub async fn progress_of_live(&self) -> BTreeMap<ReplicaId, LogIndex> {
-        self.ask_progress(Control::ProgressOfLive).await
+        self.ask(Control::ProgressOfLive).await.unwrap_or_default()
     }
 
-    async fn ask_progress(
-        &self,
-        control: impl FnOnce(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>) -> Control,
-    ) -> BTreeMap<ReplicaId, LogIndex> {
+    /// Sends a control to the owner loop, and waits for its answer. Fails if the loop ends before that.
+    async fn ask<R>(&self, control: impl FnOnce(oneshot::Sender<R>) -> Control) -> base::Result<R> {
         let (answer, answered) = oneshot::channel();
-        if self.owner.controls.send(control(answer)).await.is_err() {
-            return BTreeMap::new();
-        }
-        answered.await.unwrap_or_default()
+        self.owner.controls.send(control(answer)).await.map_err(|_| self.gone())?;
+        answered.await.map_err(|_| self.interrupted())
     }
 
     /// Wakes the group if it is quiesced.
@@ -218,39 +200,18 @@ impl<M: StateMachine> ReplicaHandle<M> {
         if self.is_stopped() {
             return tokio::time::sleep(ENDED_PAUSE).await;
         }
-        loop {
-            let mut notified = std::pin::pin!(self.shared.readers.notified());
-            notified.as_mut().enable();
-            let same = self.applied_index() <= applied && self.leader() == leader;
-            if !same || self.shared.is_over() {
-                return;
-            }
-            notified.await;
-        }
+        let has_changed = || self.applied_index() > applied || self.leader() != leader || self.is_stopped();
+        wait_until(&self.shared.readers, has_changed).await;
     }
 
     /// Waits until this replica knows another leader than `leader`, or has ended.
     pub async fn leader_changed(&self, leader: Option<ReplicaId>) {
-        loop {
-            let mut notified = std::pin::pin!(self.shared.leader_changes.notified());
-            notified.as_mut().enable();
-            if self.leader() != leader || self.shared.is_over() {
-                return;
-            }
-            notified.await;
-        }
+        wait_until(&self.shared.leader_changes, || self.leader() != leader || self.is_stopped()).await;
     }
 
     /// Waits until this replica has applied `index`, or has ended.
     pub async fn applied(&self, index: LogIndex) {
-        loop {
-            let mut notified = std::pin::pin!(self.shared.readers.notified());
-            notified.as_mut().enable();
-            if self.applied_index() >= index || self.shared.is_over() {
-                return;
-            }
-            notified.await;
-        }
+        wait_until(&self.shared.readers, || self.applied_index() >= index || self.is_stopped()).await;
     }
 
     /// Announces the commit index to the other replicas without delay, if this replica leads.
@@ -373,12 +334,12 @@ impl<M: StateMachine> ReplicaHandle<M> {
 
     fn view_with_state(&self) -> base::Result<Option<ReadView<M::State>>> {
         let view = || self.context.options.store.view(self.shared.name);
-        self.shared.read_together(view).map_err(|fault| self.gone_or_fault(fault))
+        self.published.read_together(view).map_err(|fault| self.gone_or_fault(fault))
     }
 
     /// The current published state of this replica, which may be stale.
     pub fn state(&self) -> Arc<M::State> {
-        self.shared.state()
+        self.published.state()
     }
 
     /// The approximate size of the shard's keyspace on disk.
@@ -407,14 +368,13 @@ impl<M: StateMachine> ReplicaHandle<M> {
         // has answered.
         self.may_serve(since) && {
             let commit = self.shared.commit.get().max(self.shared.announced.get());
-            self.shared.applied.get() >= commit && !self.shared.is_changing()
+            self.shared.applied.get() >= commit && !self.published.is_changing()
         }
     }
 
     /// Whether this replica has a lease, or has proved that it led after `since`.
     fn may_serve(&self, since: MonoTime) -> bool {
-        self.shared.lease.holds(self.context.options.clock.as_ref())
-            || self.shared.proved_ns.get() > nanos(since)
+        self.is_leader() || self.shared.proved_ns.get() > nanos(since)
     }
 
     async fn wait_readable(&self, since: MonoTime) -> base::Result<()> {

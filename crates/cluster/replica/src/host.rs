@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 
 use self::damaged::KnownDamage;
 use self::early_messages::EarlyMessages;
-use self::flush::Flushed;
+
 use self::loopback::Loopback;
 use self::receiver::KeptSnapshots;
 use crate::clock_bound;
@@ -43,7 +43,7 @@ use crate::load::LoadMeter;
 use crate::machine::StateMachine;
 use crate::membership::Membership;
 use crate::metrics::HostMetrics;
-use crate::open::{self, Opened};
+use crate::open;
 use crate::pace::Scheduler;
 use crate::read_times::Lifetime;
 use crate::shared::Shared;
@@ -62,7 +62,7 @@ pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     pub(crate) context: Arc<HostContext>,
     shards: Listed<S>,
     witnesses: Listed<WitnessMachine>,
-    catalog: ArcSwap<Option<Running<C>>>,
+    catalog: ArcSwap<Option<ReplicaHandle<C>>>,
     /// Held while a replica is created, replaced or dropped.
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// The newest generation that a snapshot has used, for each replica.
@@ -78,12 +78,7 @@ pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
 }
 
 /// The running replicas of one kind.
-type Listed<M> = ArcSwap<SharedMap<ShardId, Running<M>>>;
-
-struct Running<M: StateMachine> {
-    handle: ReplicaHandle<M>,
-    shared: Arc<Shared<M::State>>,
-}
+type Listed<M> = ArcSwap<SharedMap<ShardId, ReplicaHandle<M>>>;
 
 /// The status of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,34 +141,23 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                     found.push((replica, state));
                 }
             }
-            let named = found
-                .iter()
-                .map(|(replica, state)| KeyspaceName {
-                    shard: state.shard,
-                    replica: *replica,
-                    generation: state.generation,
-                })
-                .collect();
+            let named = found.iter().map(|(replica, state)| open::keyspace_of(*replica, state)).collect();
             open::remove_orphans(&context, named).await?;
             for (replica, state) in take_superseded(&mut found) {
-                let name = KeyspaceName { shard: state.shard, replica, generation: state.generation };
-                open::remove(&context, name).await?;
+                open::remove(&context, open::keyspace_of(replica, &state)).await?;
             }
             let known = KnownDamage::read(&context)?;
             let (mut shards, mut witnesses) = (SharedMap::default(), SharedMap::default());
             progress.begin("opening the replicas", found.len());
             for (replica, state) in found {
                 if state.shard == CATALOG_SHARD {
-                    known
-                        .open(&context, replica, &state)?
-                        .into_iter()
-                        .for_each(|opened| host.list_catalog(opened));
+                    host.inner.catalog.store(Arc::new(known.open(&context, replica, &state)?));
                 } else if is_witness(replica, &state) == Some(true) {
-                    if let Some(Opened { handle, shared }) = known.open(&context, replica, &state)? {
-                        witnesses.insert(state.shard, Running { handle, shared });
+                    if let Some(opened) = known.open(&context, replica, &state)? {
+                        witnesses.insert(state.shard, opened);
                     }
                 } else if let Some(opened) = known.open(&context, replica, &state)? {
-                    shards.insert(state.shard, Running { handle: opened.handle, shared: opened.shared });
+                    shards.insert(state.shard, opened);
                 }
                 progress.step();
             }
@@ -203,12 +187,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if self.is_damaged(replica) {
             return Err(self.inner.context.refusal(shard));
         }
-        let opened = self
-            .create_and_open(shard, replica, membership, initial)
-            .await
-            .map_err(|fault| self.fail(fault))?;
-        let handle = opened.handle.clone();
-        self.list_shard(shard, opened);
+        let handle = self.create_and_open(shard, replica, membership, initial).await?;
+        list(&self.inner.shards, shard, handle.clone());
         self.deliver_early_messages(shard);
         Ok(handle)
     }
@@ -243,12 +223,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if let Some(handle) = self.catalog() {
             return Ok(handle);
         }
-        let opened = self
-            .create_and_open(CATALOG_SHARD, replica, membership, initial)
-            .await
-            .map_err(|fault| self.fail(fault))?;
-        let handle = opened.handle.clone();
-        self.list_catalog(opened);
+        let handle = self.create_and_open(CATALOG_SHARD, replica, membership, initial).await?;
+        self.list_catalog(handle.clone());
         Ok(handle)
     }
 
@@ -297,54 +273,43 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 
     /// Ends the owner loop of a replica and keeps its data. Waiting requests get an error.
     pub(crate) async fn stop_replica(&self, shard: ShardId, is_witness: bool) {
-        if is_witness {
-            return stop_listed(&self.inner.witnesses, shard).await;
-        }
-        if shard == CATALOG_SHARD {
-            if let Some(running) = self.inner.catalog.load().as_ref() {
-                running.shared.stop();
-                running.shared.wait_stopped().await;
-            }
-            return;
-        }
-        stop_listed(&self.inner.shards, shard).await;
+        let running = match shard {
+            _ if is_witness => self.inner.witnesses.load().get(&shard).map(|running| running.shared.clone()),
+            CATALOG_SHARD => self.catalog().map(|running| running.shared),
+            _ => self.inner.shards.load().get(&shard).map(|running| running.shared.clone()),
+        };
+        stop_all(running.as_slice()).await;
     }
 
     /// The replica of a shard on this node.
     pub fn shard(&self, shard: ShardId) -> Option<ReplicaHandle<S>> {
-        self.inner.shards.load().get(&shard).filter(Running::is_intact).map(|running| running.handle.clone())
+        self.inner.shards.load().get(&shard).filter(is_intact).cloned()
     }
 
     /// Looks at the replica of a shard on this node, without a copy of its handle.
     pub fn with_shard<T>(&self, shard: ShardId, look: impl FnOnce(&ReplicaHandle<S>) -> T) -> Option<T> {
-        self.inner.shards.load().get(&shard).filter(Running::is_intact).map(|running| look(&running.handle))
+        self.inner.shards.load().get(&shard).filter(is_intact).map(look)
     }
 
     /// The catalog's replica on this node.
     pub fn catalog(&self) -> Option<ReplicaHandle<C>> {
-        self.inner.catalog.load().as_ref().as_ref().map(|running| running.handle.clone())
+        self.inner.catalog.load().as_ref().as_ref().cloned()
     }
 
     /// The published state of the catalog's replica on this node.
     pub fn catalog_state(&self) -> Option<Arc<C::State>> {
-        self.inner.catalog.load().as_ref().as_ref().map(|running| running.shared.state())
+        self.inner.catalog.load().as_ref().as_ref().map(|running| running.state())
     }
 
     /// The replicas of shards on this node.
     pub fn shards(&self) -> Vec<ReplicaHandle<S>> {
-        self.inner
-            .shards
-            .load()
-            .values()
-            .filter(Running::is_intact)
-            .map(|running| running.handle.clone())
-            .collect()
+        self.inner.shards.load().values().filter(is_intact).cloned().collect()
     }
 
     /// Reads and commands that clients have sent to this node's replicas of shards since it started. Replicas that were
     /// dropped do not count.
     pub fn operations(&self) -> u64 {
-        self.inner.shards.load().values().map(|running| running.handle.operations()).sum()
+        self.inner.shards.load().values().map(|running| running.operations()).sum()
     }
 
     /// Times the work of this node's replicas.
@@ -401,7 +366,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         let shards = self.inner.shards.load();
         catalog
             .into_iter()
-            .chain(shards.values().filter(Running::is_intact).map(|running| status(&running.shared)))
+            .chain(shards.values().filter(is_intact).map(|running| status(&running.shared)))
             .collect()
     }
 
@@ -421,15 +386,16 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 
     /// Lets each replica remove the entries that it no longer needs from the Raft log, however few they are.
     pub fn compact_logs(&self) {
-        self.inner.flushed().iter().for_each(|replica| replica.want_compaction());
+        self.inner.all().iter().for_each(|replica| replica.want_compaction());
     }
 
     /// The same, and also the entries that absent replicas lack. These replicas will get snapshots. Witnesses keep what a
     /// copy lacks.
     pub fn release_logs(&self, reason: &str) {
-        for replica in self.inner.flushed() {
-            if let Some(kept) = replica.kept().filter(|_| !replica.is_witness()) {
-                self.inner.context.note_released(replica.name().shard, kept.amount, reason);
+        for replica in self.inner.all() {
+            let kept = *replica.kept.lock();
+            if let Some(kept) = kept.filter(|_| !replica.is_witness) {
+                self.inner.context.note_released(replica.name.shard, kept.amount, reason);
             }
             replica.release(LogIndex(u64::MAX));
             replica.want_compaction();
@@ -545,22 +511,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             let _changing = self.inner.changing.lock().await;
             self.inner.context.stopping.store(true, Ordering::SeqCst);
             self.inner.kept_snapshots.clear();
-            let shards = self.inner.shards.load_full();
-            let catalog = self.inner.catalog.load_full();
-            shards.values().for_each(|running| running.shared.stop());
-            catalog.iter().for_each(|running| running.shared.stop());
-            for running in shards.values() {
-                running.shared.wait_stopped().await;
-            }
-            for running in catalog.iter() {
-                running.shared.wait_stopped().await;
-            }
+            let mut copies = shared_of(&self.inner.shards);
+            copies.extend(self.catalog().map(|running| running.shared));
+            stop_all(&copies).await;
             // Last, because the copies of this node may need them for their last proposals.
-            let witnesses = self.inner.witnesses.load_full();
-            witnesses.values().for_each(|running| running.shared.stop());
-            for running in witnesses.values() {
-                running.shared.wait_stopped().await;
-            }
+            stop_all(&shared_of(&self.inner.witnesses)).await;
             drop(self.inner.stop_flushing.lock().take());
             if let Some(fault) = self.inner.context.latch.get() {
                 return Err(fault);
@@ -575,23 +530,22 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         replica: ReplicaId,
         membership: &Membership,
         initial: KvBatch,
-    ) -> storage::Result<Opened<M>> {
+    ) -> base::Result<ReplicaHandle<M>> {
         let context = &self.inner.context;
-        let restarted = context.options.raft_log.state(replica)?.is_some();
-        open::create(context, shard, replica, membership, initial).await?;
-        let state = context.options.raft_log.state(replica)?;
-        let state = state
-            .ok_or_else(|| Fault::corruption(format!("the new {replica} is missing from the Raft log")))?;
-        open::open(context, replica, &state, restarted)
+        let opened = async {
+            let restarted = context.options.raft_log.state(replica)?.is_some();
+            open::create(context, shard, replica, membership, initial).await?;
+            let state = context.options.raft_log.state(replica)?;
+            let state = state.ok_or_else(|| {
+                Fault::corruption(format!("the new {replica} is missing from the Raft log"))
+            })?;
+            open::open(context, replica, &state, restarted)
+        };
+        opened.await.map_err(|fault| self.fail(fault))
     }
 
-    pub(crate) fn list_shard(&self, shard: ShardId, opened: Opened<S>) {
-        list(&self.inner.shards, shard, opened);
-    }
-
-    pub(crate) fn list_catalog(&self, opened: Opened<C>) {
-        let running = Running { handle: opened.handle, shared: opened.shared };
-        self.inner.catalog.store(Arc::new(Some(running)));
+    pub(crate) fn list_catalog(&self, opened: ReplicaHandle<C>) {
+        self.inner.catalog.store(Arc::new(Some(opened)));
     }
 
     fn start_flushing(&self) {
@@ -599,7 +553,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         *self.inner.stop_flushing.lock() = Some(stop);
         // A weak reference, so that the task does not keep the host alive.
         let inner = Arc::downgrade(&self.inner);
-        let replicas = Box::new(move || inner.upgrade().map(|inner| inner.flushed()).unwrap_or_default());
+        let replicas = Box::new(move || inner.upgrade().map(|inner| inner.all()).unwrap_or_default());
         let task = flush::run(self.inner.context.clone(), replicas, stopped);
         self.inner.context.options.spawner.spawn(Box::pin(task));
     }
@@ -621,40 +575,34 @@ impl<S: StateMachine, C: StateMachine> Inner<S, C> {
         *newest
     }
 
-    pub(crate) fn flushed(&self) -> Vec<Arc<dyn Flushed>> {
-        let shards = self.shards.load();
-        let catalog = self.catalog.load();
-        let mut all: Vec<Arc<dyn Flushed>> = Vec::new();
-        all.extend(catalog.iter().map(|running| running.shared.clone() as Arc<dyn Flushed>));
-        all.extend(shards.values().map(|running| running.shared.clone() as Arc<dyn Flushed>));
-        all.extend(self.witnesses.load().values().map(|running| running.shared.clone() as Arc<dyn Flushed>));
+    /// The catalog's replica, the copies and the witnesses.
+    pub(crate) fn all(&self) -> Vec<Arc<Shared>> {
+        let mut all = Vec::from_iter(self.catalog.load().iter().map(|running| running.shared.clone()));
+        all.extend(shared_of(&self.shards));
+        all.extend(shared_of(&self.witnesses));
         all
     }
 }
 
-impl<M: StateMachine> Running<M> {
-    fn is_intact(running: &&Running<M>) -> bool {
-        !running.shared.faults.is_damaged()
-    }
+fn is_intact<M: StateMachine>(replica: &&ReplicaHandle<M>) -> bool {
+    !replica.shared.faults.is_damaged()
 }
 
-impl<M: StateMachine> Clone for Running<M> {
-    fn clone(&self) -> Self {
-        Running { handle: self.handle.clone(), shared: self.shared.clone() }
-    }
-}
-
-fn list<M: StateMachine>(listed: &Listed<M>, shard: ShardId, opened: Opened<M>) {
+fn list<M: StateMachine>(listed: &Listed<M>, shard: ShardId, opened: ReplicaHandle<M>) {
     let mut shards = SharedMap::clone(&listed.load());
-    shards.insert(shard, Running { handle: opened.handle, shared: opened.shared });
+    shards.insert(shard, opened);
     listed.store(Arc::new(shards));
 }
 
-async fn stop_listed<M: StateMachine>(listed: &Listed<M>, shard: ShardId) {
-    let running = listed.load().get(&shard).cloned();
-    if let Some(running) = running {
-        running.shared.stop();
-        running.shared.wait_stopped().await;
+fn shared_of<M: StateMachine>(listed: &Listed<M>) -> Vec<Arc<Shared>> {
+    listed.load().values().map(|running| running.shared.clone()).collect()
+}
+
+/// Ends these owner loops together.
+async fn stop_all(replicas: &[Arc<Shared>]) {
+    replicas.iter().for_each(|replica| replica.stop());
+    for replica in replicas {
+        replica.wait_stopped().await;
     }
 }
 
@@ -681,7 +629,7 @@ fn take_superseded(found: &mut Vec<(ReplicaId, ReplicaLogState)>) -> Vec<(Replic
     found.extract_if(.., is_superseded).collect()
 }
 
-fn status<T>(shared: &Shared<T>) -> ReplicaStatus {
+fn status(shared: &Shared) -> ReplicaStatus {
     ReplicaStatus {
         name: shared.name,
         term: Term(shared.term.get()),

@@ -137,7 +137,7 @@ pub(crate) struct HostContext {
     pub(crate) backlog: Arc<Backlog>,
     /// Has a clone for each follower that gets old entries from this node.
     pub(crate) catching_up: Arc<()>,
-    /// Limits the old entries that are on their way to each node (`owner::catch_up`).
+    /// Limits the old entries that are on their way to each node (`owner::replication::catch_up`).
     pub(crate) catch_up_windows: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     /// The turns of witnesses that read old entries.
     pub(crate) witness_reads: Semaphore,

@@ -83,7 +83,7 @@ pub trait StateMachine: Sized + Send + 'static {
         false
     }
 
-    /// Whether a command with these changes may be answered when a majority has them in memory (`owner::receipts`). No answer that
+    /// Whether a command with these changes may be answered when a majority has them in memory (`owner::leader::receipts`). No answer that
     /// must be durable may depend on them, because it waits for their commit.
     fn needs_no_fsync(_command: &Self::Command, _changes: &KvBatch) -> bool {
         false

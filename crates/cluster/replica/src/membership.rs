@@ -345,7 +345,7 @@ fn encode_group(group: &[ReplicaId], out: &mut Vec<u8>) {
     group.iter().for_each(|replica| out.extend_from_slice(&replica.get().to_be_bytes()));
 }
 
-/// Without witnesses, the bytes are those that older programs read.
+/// Without witnesses, a membership has the format [`VERSION`], which ends before them.
 fn encode_witnesses(witnesses: &[ReplicaId], out: &mut Vec<u8>) {
     if !witnesses.is_empty() {
         encode_group(witnesses, out);

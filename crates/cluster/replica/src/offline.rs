@@ -18,7 +18,7 @@ use storage::{
 use crate::entry::Entry;
 use crate::group::INITIAL_INDEX;
 use crate::membership::MEMBERSHIP_KEY;
-use crate::open::FIRST_GENERATION;
+use crate::open::{FIRST_GENERATION, state_before_log};
 use crate::{Membership, clock_bound, entry};
 
 /// Bytes of entries that are read at a time.
@@ -320,16 +320,8 @@ pub fn begin(
     clock: Timestamp,
 ) -> storage::Result<()> {
     let writes = |(replica, group): &(ReplicaId, &NewGroup)| {
-        let state = ReplicaLogState {
-            shard: group.shard,
-            term: group.term,
-            vote: None,
-            commit: group.index,
-            generation: FIRST_GENERATION,
-            truncated_index: group.index,
-            truncated_term: group.term,
-            membership: Membership { last_timestamp: clock, ..group.membership.clone() }.encode(),
-        };
+        let membership = Membership { last_timestamp: clock, ..group.membership.clone() }.encode();
+        let state = state_before_log(group.keyspace(*replica), group.index, group.term, membership);
         (*replica, ReplicaWrites { state: Some(state), ..ReplicaWrites::default() })
     };
     log.write(LogBatch { replicas: replicas.iter().map(writes).collect(), ..clock_bound::log_batch(clock) })

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term, Timestamp};
+use bytes::Bytes;
 use raft::eraftpb::HardState;
 use storage::{Fault, KeyspaceName, KvBatch, LogBatch, LogEntry, RaftLog, ReplicaLogState, ReplicaWrites};
 
@@ -26,7 +27,7 @@ use crate::machine::StateMachine;
 use crate::membership::{Membership, stored_membership};
 use crate::owner::{Owner, OwnerOptions};
 use crate::retention::{KEPT_KEY, LogSizes};
-use crate::shared::{ReplicaFaults, Shared};
+use crate::shared::{Published, ReplicaFaults, Shared};
 use crate::snapshot::SnapshotHeader;
 use crate::trace::Event;
 
@@ -41,10 +42,23 @@ pub(crate) const INITIAL_TERM: Term = Term(1);
 const NORMAL: u8 = 0;
 pub(crate) const FIRST_GENERATION: Generation = Generation(1);
 
-/// An opened replica whose owner loop runs.
-pub(crate) struct Opened<M: StateMachine> {
-    pub(crate) handle: ReplicaHandle<M>,
-    pub(crate) shared: Arc<Shared<M::State>>,
+/// The state of a replica whose log is empty, and begins after the committed entry at `index` of `term`.
+pub(crate) fn state_before_log(
+    name: KeyspaceName,
+    index: LogIndex,
+    term: Term,
+    membership: Bytes,
+) -> ReplicaLogState {
+    ReplicaLogState {
+        shard: name.shard,
+        term,
+        vote: None,
+        commit: index,
+        generation: name.generation,
+        truncated_index: index,
+        truncated_term: term,
+        membership,
+    }
 }
 
 /// Creates a replica whose keyspace has the state `initial`. On return, it is fsynced. Does nothing if the replica
@@ -68,16 +82,7 @@ pub(crate) async fn create(
             store.apply(name, &initial, INITIAL_INDEX)
         })
         .await?;
-    let state = ReplicaLogState {
-        shard,
-        term: INITIAL_TERM,
-        vote: None,
-        commit: INITIAL_INDEX,
-        generation: FIRST_GENERATION,
-        truncated_index: INITIAL_INDEX,
-        truncated_term: INITIAL_TERM,
-        membership: membership.encode(),
-    };
+    let state = state_before_log(name, INITIAL_INDEX, INITIAL_TERM, membership.encode());
     let initial = Some(recorded.finish(Timestamp::default()).into());
     let writes = ReplicaWrites { state: Some(state), initial, ..ReplicaWrites::default() };
     context.write_log(LogBatch { replicas: vec![(replica, writes)], node: Vec::new() }).await
@@ -115,16 +120,8 @@ pub(crate) async fn replace(
         Some(before) if before.term >= header.term => (before.term, before.vote),
         _ => (header.term, None),
     };
-    let state = ReplicaLogState {
-        shard: name.shard,
-        term,
-        vote,
-        commit: index,
-        generation: name.generation,
-        truncated_index: index,
-        truncated_term: header.index_term,
-        membership: header.membership.clone(),
-    };
+    let empty = state_before_log(name, index, header.index_term, header.membership.clone());
+    let state = ReplicaLogState { term, vote, ..empty };
     let writes = ReplicaWrites { clean: true, state: Some(state.clone()), ..ReplicaWrites::default() };
     context.write_log(LogBatch { replicas: vec![(name.replica, writes)], node: Vec::new() }).await?;
     if let Some(before) = before {
@@ -187,6 +184,10 @@ pub(crate) async fn remove_orphans(
     .await
 }
 
+pub(crate) fn keyspace_of(replica: ReplicaId, state: &ReplicaLogState) -> KeyspaceName {
+    KeyspaceName { shard: state.shard, replica, generation: state.generation }
+}
+
 /// Opens a replica and starts its owner loop. Faults if the log or the store is damaged, or if there is a gap between
 /// them.
 pub(crate) fn open<M: StateMachine>(
@@ -194,8 +195,8 @@ pub(crate) fn open<M: StateMachine>(
     replica: ReplicaId,
     state: &ReplicaLogState,
     restarted: bool,
-) -> storage::Result<Opened<M>> {
-    let name = KeyspaceName { shard: state.shard, replica, generation: state.generation };
+) -> storage::Result<ReplicaHandle<M>> {
+    let name = keyspace_of(replica, state);
     open_named(context, name, state, restarted)
         .map_err(|fault| fault.context(format!("opening {replica} of {}", name.shard)))
 }
@@ -205,7 +206,7 @@ fn open_named<M: StateMachine>(
     name: KeyspaceName,
     state: &ReplicaLogState,
     restarted: bool,
-) -> storage::Result<Opened<M>> {
+) -> storage::Result<ReplicaHandle<M>> {
     begin_again(context, name, state)?;
     let range = check_no_gap(context, name, state)?;
     let commit = state.commit.max(range.applied);
@@ -220,24 +221,11 @@ fn open_named<M: StateMachine>(
     let silent = restarted && membership.voters != [name.replica];
     let silent = silent && !context.has_bug(Bug::VoteAfterRestart);
     let log = log.with_bug(context.options.bug);
-    let group = Group::new(
-        name.replica,
-        log,
-        range.applied,
-        silent,
-        M::IS_WITNESS,
-        context.options.entropy.as_ref(),
-    )?;
-    let published = M::load_state(view.as_ref())?;
-    let shared = Arc::new(Shared::new(
-        faults,
-        commit,
-        range.applied,
-        state.term,
-        membership.clone(),
-        M::IS_WITNESS,
-        published,
-    ));
+    let entropy = context.options.entropy.clone();
+    let group = Group::new(name.replica, log, range.applied, silent, M::IS_WITNESS, entropy)?;
+    let published = Arc::new(Published::new(M::load_state(view.as_ref())?));
+    let shared =
+        Arc::new(Shared::new(faults, commit, range.applied, state.term, membership.clone(), M::IS_WITNESS));
     shared.applied_time.raise(newest_time.to_u64());
     shared.members_since.raise(context.options.clock.now().to_u64());
     let Range { applied, last } = range;
@@ -248,6 +236,7 @@ fn open_named<M: StateMachine>(
     let owner = Owner::new(OwnerOptions {
         context: context.clone(),
         shared: shared.clone(),
+        published: published.clone(),
         group,
         log_sizes: LogSizes::open(name.replica, applied, &kept),
         newest_time,
@@ -256,7 +245,7 @@ fn open_named<M: StateMachine>(
         inbox,
     });
     context.options.spawner.spawn(Box::pin(owner.run()));
-    Ok(Opened { handle: ReplicaHandle::new(context.clone(), shared.clone(), sender), shared })
+    Ok(ReplicaHandle { context: context.clone(), shared, published, owner: sender })
 }
 
 /// Creates the keyspace of a new replica again if a crash came before it was durable. The log has all entries since.

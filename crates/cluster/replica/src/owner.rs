@@ -71,12 +71,12 @@ use crate::machine::StateMachine;
 use crate::membership::Membership;
 use crate::overlay::Overlay;
 use crate::retention::LogSizes;
-use crate::shared::Shared;
+use crate::shared::{Published, Shared};
 use crate::trace::Event;
 
 /// The state of one replica's owner loop.
 pub(crate) struct Owner<M: StateMachine> {
-    core: Core<M>,
+    core: Core,
     applying: Applying<M>,
     role: Role<M>,
     inbox: Inbox<M>,
@@ -94,7 +94,8 @@ pub(crate) struct Owner<M: StateMachine> {
 /// What [`Owner::new`] needs.
 pub(crate) struct OwnerOptions<M: StateMachine> {
     pub(crate) context: Arc<HostContext>,
-    pub(crate) shared: Arc<Shared<M::State>>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) published: Arc<Published<M::State>>,
     pub(crate) group: Group,
     pub(crate) log_sizes: LogSizes,
     /// The time of the newest entry that is known to be committed.
@@ -108,13 +109,13 @@ pub(crate) struct OwnerOptions<M: StateMachine> {
 
 impl<M: StateMachine> Owner<M> {
     pub(crate) fn new(options: OwnerOptions<M>) -> Owner<M> {
-        let OwnerOptions { context, shared, group, newest_time, .. } = options;
+        let OwnerOptions { context, shared, published, group, newest_time, .. } = options;
         let applied = shared.applied.index();
         let slot = context.activity.add(
             (shared.name.shard, M::IS_WITNESS),
             (shared.name.replica, group.term()),
             shared.membership.load_full(),
-            Applied { index: applied, newest: newest_time, held: M::held_open(&shared.state()) },
+            Applied { index: applied, newest: newest_time, held: M::held_open(&published.state()) },
         );
         let truncated = group.log().truncated().0;
         let core = Core {
@@ -131,7 +132,7 @@ impl<M: StateMachine> Owner<M> {
             log_sizes: options.log_sizes,
         };
         Owner {
-            applying: Applying::new(&core),
+            applying: Applying::new(&core, published),
             role: Role::Follower(Follower::default()),
             inbox: options.inbox,
             deferred: Deferred::new(),
@@ -164,7 +165,7 @@ impl<M: StateMachine> Owner<M> {
 
     async fn serve(&mut self) -> storage::Result<()> {
         if self.core.group.is_sole_voter() {
-            self.core.group.campaign(self.core.context.options.entropy.as_ref())?;
+            self.core.group.campaign()?;
         }
         self.turn()?;
         let mut upkeep = timer(self.core.context.options.compaction.upkeep_interval_ms);
@@ -343,7 +344,7 @@ impl<M: StateMachine> Owner<M> {
 
     /// Adds a milestone. On the leader, also queues the command that removes old records.
     fn run_upkeep(&mut self) {
-        let idle_until = self.milestones.advance(&self.core);
+        let idle_until = self.milestones.advance(&self.core, M::is_complete(&self.applying.state()));
         if self.role.may_evaluate(&self.core)
             && let Some(command) = idle_until.and_then(M::upkeep)
         {
@@ -430,7 +431,12 @@ impl<M: StateMachine> Owner<M> {
         }
         let Owner { core, role, replication: Replication { sending, space, .. }, .. } = self;
         for &to in &output.behind {
-            sending.offer(core, space, role.leader_mut().map(|leader| &mut leader.missing_voters), to)?;
+            sending.offer::<M>(
+                core,
+                space,
+                role.leader_mut().map(|leader| &mut leader.missing_voters),
+                to,
+            )?;
         }
         if let Role::Leader(leader) = role {
             leader.note_proofs(core, &output);
@@ -494,13 +500,13 @@ impl<M: StateMachine> Owner<M> {
 }
 
 /// Reports the end of the owner loop, also if its task is dropped or panics.
-struct EndGuard<S> {
+struct EndGuard {
     context: Arc<HostContext>,
-    shared: Arc<Shared<S>>,
+    shared: Arc<Shared>,
     slot: Arc<Slot>,
 }
 
-impl<S> Drop for EndGuard<S> {
+impl Drop for EndGuard {
     fn drop(&mut self) {
         // The consensus library panics on some entries that it cannot read.
         if std::thread::panicking() && !self.shared.faults.is_damaged() {

@@ -1,6 +1,6 @@
 //! The node's budget for the entries that its Raft logs keep for absent or lagging replicas (`docs/decisions/114-kept-logs.md`).
 //!
-//! Each owner loop publishes what it keeps (`owner::compact`), and `host::flush` compares the sum with the budget. Always holds: the
+//! Each owner loop publishes what it keeps (`owner::log::compact`), and `host::flush` compares the sum with the budget. Always holds: the
 //! largest logs are released first, so a busy shard does not cut the logs of quiet shards. Sizes are estimates, and only decide between
 //! entries and a snapshot.
 

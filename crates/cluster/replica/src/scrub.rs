@@ -154,7 +154,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             Files::RaftLog => task.run(|| raft_log.verify(bytes_max)),
         });
         let is_complete = verified.await.map_err(|fault| self.fail(fault))?;
-        crate::host::flush::report_damaged(context, || self.inner.flushed());
+        crate::host::flush::report_damaged(context, || self.inner.all());
         Ok(is_complete)
     }
 

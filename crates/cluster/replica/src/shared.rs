@@ -60,7 +60,7 @@ pub(crate) fn nanos(time: MonoTime) -> u64 {
 }
 
 /// The state of one replica that several tasks access.
-pub(crate) struct Shared<S> {
+pub(crate) struct Shared {
     /// The replica's keyspace.
     pub(crate) name: KeyspaceName,
     pub(crate) is_witness: bool,
@@ -148,12 +148,9 @@ pub(crate) struct Shared<S> {
     pub(crate) leader_changes: Notify,
     /// Wakes tasks that wait for the end of the owner loop.
     pub(crate) ended: Notify,
-    state: ArcSwap<S>,
-    /// Odd while the store and the published state are changed together.
-    state_version: AtomicU64,
 }
 
-impl<S> Shared<S> {
+impl Shared {
     /// For a replica that is being opened.
     pub(crate) fn new(
         faults: Arc<ReplicaFaults>,
@@ -162,8 +159,7 @@ impl<S> Shared<S> {
         term: Term,
         membership: Membership,
         is_witness: bool,
-        state: S,
-    ) -> Shared<S> {
+    ) -> Shared {
         Shared {
             name: faults.name,
             is_witness,
@@ -208,14 +204,7 @@ impl<S> Shared<S> {
             readers: Notify::new(),
             leader_changes: Notify::new(),
             ended: Notify::new(),
-            state: ArcSwap::from_pointee(state),
-            state_version: AtomicU64::new(0),
         }
-    }
-
-    /// The published state.
-    pub(crate) fn state(&self) -> Arc<S> {
-        self.state.load_full()
     }
 
     /// The replica that leads, as far as this one knows.
@@ -223,7 +212,81 @@ impl<S> Shared<S> {
         Some(self.leader.load(Ordering::SeqCst)).filter(|&leader| leader != 0).map(ReplicaId)
     }
 
-    /// Changes the store and the published state. [`Shared::read_together`] sees both changes or none.
+    /// Whether the replica serves no more: its owner loop has ended, or is about to because of damage.
+    pub(crate) fn is_over(&self) -> bool {
+        self.stopped.load(Ordering::SeqCst) || self.faults.is_damaged()
+    }
+
+    /// Stops the replica if the fault concerns it alone. Returns whether it does.
+    pub(crate) fn contain(&self, fault: &Fault) -> bool {
+        let is_contained = self.faults.contain(fault);
+        self.owner.notify_one();
+        is_contained
+    }
+
+    /// Stops the replica, or the node if the fault concerns more than the replica.
+    pub(crate) fn report(&self, fault: Fault) {
+        self.faults.report(fault);
+        self.owner.notify_one();
+    }
+
+    /// Asks the owner loop to finish its proposals and to end.
+    pub(crate) fn stop(&self) {
+        self.stopping.store(true, Ordering::SeqCst);
+        self.owner.notify_one();
+    }
+
+    /// Asks the owner loop to compact the Raft log, however few entries that removes.
+    pub(crate) fn want_compaction(&self) {
+        self.compaction_wanted.store(true, Ordering::SeqCst);
+        self.owner.notify_one();
+    }
+
+    /// Keeps nothing more for absent replicas that lack an applied entry up to `index`.
+    pub(crate) fn release(&self, index: LogIndex) {
+        self.released.raise(index.min(self.applied.index()).get());
+        self.owner.notify_one();
+    }
+
+    /// Asks the owner loop to end at once.
+    pub(crate) fn abandon(&self) {
+        self.being_dropped.store(true, Ordering::SeqCst);
+        self.stop();
+    }
+
+    /// Resolves when the owner loop has ended.
+    pub(crate) async fn wait_stopped(&self) {
+        wait_until(&self.ended, || self.stopped.load(Ordering::SeqCst)).await;
+    }
+
+    /// Called when the owner loop has ended.
+    pub(crate) fn mark_stopped(&self) {
+        self.lease.revoke();
+        self.faults.end();
+        self.stopped.store(true, Ordering::SeqCst);
+        self.ended.notify_waiters();
+        self.leader_changes.notify_waiters();
+        self.readers.notify_waiters();
+    }
+}
+
+/// What a replica's state machine publishes of the entries that are applied.
+pub(crate) struct Published<S> {
+    state: ArcSwap<S>,
+    /// Odd while the store and the published state are changed together.
+    state_version: AtomicU64,
+}
+
+impl<S> Published<S> {
+    pub(crate) fn new(state: S) -> Published<S> {
+        Published { state: ArcSwap::from_pointee(state), state_version: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn state(&self) -> Arc<S> {
+        self.state.load_full()
+    }
+
+    /// Changes the store and the published state. [`Published::read_together`] sees both changes or none.
     pub(crate) fn change_together(
         &self,
         state: S,
@@ -253,56 +316,16 @@ impl<S> Shared<S> {
         let same = version.is_multiple_of(2) && version == self.state_version.load(Ordering::SeqCst);
         Ok(same.then_some(pair))
     }
+}
 
-    /// Whether the replica serves no more: its owner loop has ended, or is about to because of damage.
-    pub(crate) fn is_over(&self) -> bool {
-        self.stopped.load(Ordering::SeqCst) || self.faults.is_damaged()
-    }
-
-    /// Stops the replica if the fault concerns it alone. Returns whether it does.
-    pub(crate) fn contain(&self, fault: &Fault) -> bool {
-        let is_contained = self.faults.contain(fault);
-        self.owner.notify_one();
-        is_contained
-    }
-
-    /// Stops the replica, or the node if the fault concerns more than the replica.
-    pub(crate) fn report(&self, fault: Fault) {
-        self.faults.report(fault);
-        self.owner.notify_one();
-    }
-
-    /// Asks the owner loop to finish its proposals and to end.
-    pub(crate) fn stop(&self) {
-        self.stopping.store(true, Ordering::SeqCst);
-        self.owner.notify_one();
-    }
-
-    /// Asks the owner loop to end at once.
-    pub(crate) fn abandon(&self) {
-        self.being_dropped.store(true, Ordering::SeqCst);
-        self.stop();
-    }
-
-    /// Resolves when the owner loop has ended.
-    pub(crate) async fn wait_stopped(&self) {
-        loop {
-            let mut ended = std::pin::pin!(self.ended.notified());
-            ended.as_mut().enable();
-            if self.stopped.load(Ordering::SeqCst) {
-                return;
-            }
-            ended.await;
+/// Waits until a condition holds. Whoever makes it hold then notifies the waiters of `changes`.
+pub(crate) async fn wait_until(changes: &Notify, holds: impl Fn() -> bool) {
+    loop {
+        let mut changed = std::pin::pin!(changes.notified());
+        changed.as_mut().enable();
+        if holds() {
+            return;
         }
-    }
-
-    /// Called when the owner loop has ended.
-    pub(crate) fn mark_stopped(&self) {
-        self.lease.revoke();
-        self.faults.end();
-        self.stopped.store(true, Ordering::SeqCst);
-        self.ended.notify_waiters();
-        self.leader_changes.notify_waiters();
-        self.readers.notify_waiters();
+        changed.await;
     }
 }

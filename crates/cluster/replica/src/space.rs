@@ -1,6 +1,6 @@
-//! The numbers in which replicas report their disk space (`owner::space`). They are part of the protocol between nodes.
+//! The numbers in which replicas report their disk space (`owner::replication::space`). They are part of the protocol between nodes.
 //!
-//! Always holds: zero means that there is room, because older programs send it.
+//! Always holds: zero means that there is room.
 
 use storage::Purpose;
 

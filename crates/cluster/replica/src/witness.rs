@@ -8,7 +8,8 @@
 //! 3. A witness may skip a committed entry that it lacks, because a majority without it has that entry: the copies.
 //!
 //! Always holds: the disk of any voting copy and the log of a voting witness together have every committed entry.
-//! `owner::witness` is the part of the witness, and `owner::witness_feed` that of the leader. `owner::votes` changes the voters.
+//! `owner::log::witness` is the part of the witness, and `owner::leader::witness_feed` that of the leader.
+//! `owner::leader::votes` changes the voters.
 
 use std::sync::atomic::AtomicU64;
 

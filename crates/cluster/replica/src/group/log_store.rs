@@ -2,7 +2,7 @@
 //!
 //! The library owns it, and [`crate::group::Group`] changes it. Always holds: the cache has all entries from some index
 //! to the end of the log, among them all that are not applied or not durable. The terms of all entries are in memory too.
-//! So the library never waits for the disk. Older entries are "temporarily unavailable" until `owner::catch_up` has read them.
+//! So the library never waits for the disk. Older entries are "temporarily unavailable" until `owner::replication::catch_up` has read them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;

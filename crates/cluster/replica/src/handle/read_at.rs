@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use base::{Code, Error, LogIndex, NodeId, ReplicaId, Timestamp};
-use tokio::sync::oneshot;
 
 use super::ReplicaHandle;
 use crate::bugs::Bug;
@@ -28,11 +27,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         if self.context.has_bug(Bug::CloseWithoutMajority) {
             return Ok(self.commit_index());
         }
-        let (answer, answered) = oneshot::channel();
-        if self.owner.controls.send(Control::Close(time, promised.to_vec(), answer)).await.is_err() {
-            return Err(self.gone());
-        }
-        let (reached, index) = answered.await.unwrap_or_else(|_| Err(self.interrupted()))?;
+        let (reached, index) = self.ask(|answer| Control::Close(time, promised.to_vec(), answer)).await??;
         let mut closed = self.shared.closed.lock();
         *closed = (*closed).max((reached, index));
         Ok(index)
@@ -42,21 +37,15 @@ impl<M: StateMachine> ReplicaHandle<M> {
     pub async fn position_after(&self, time: Timestamp) -> base::Result<crate::Position> {
         let clock = &self.context.options.clock;
         clock.hear(time).await.map_err(|ahead| Error::new(Code::INVALID_OPTIONS, ahead.to_string()))?;
-        self.position().await
+        self.ask(Control::Position).await
     }
 
     /// The same for the catalog and a time that is still ahead. The clock reaches it before this replica proposes or votes again.
     pub async fn position_before(&self, time: Timestamp) -> base::Result<crate::Position> {
         match self.context.options.clock.promise_for_catalog(time) {
-            true => self.position().await,
+            true => self.ask(Control::Position).await,
             false => Err(Error::new(Code::INVALID_OPTIONS, "the time is too far ahead to be promised")),
         }
-    }
-
-    async fn position(&self) -> base::Result<crate::Position> {
-        let (answer, answered) = oneshot::channel();
-        self.owner.controls.send(Control::Position(answer)).await.map_err(|_| self.gone())?;
-        answered.await.map_err(|_| self.interrupted())
     }
 
     /// The last index of the catalog's log. This node acknowledges later entries only after all times that it has promised so far.

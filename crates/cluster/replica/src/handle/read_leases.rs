@@ -1,4 +1,4 @@
-//! Linearizable reads of a follower, under a lease of its leader (`owner::read_leases`).
+//! Linearizable reads of a follower, under a lease of its leader (`owner::replication::read_leases`).
 
 use base::{MonoTime, NodeId};
 use tokio::sync::oneshot;

@@ -1,7 +1,7 @@
 //! Whether the disks of a group have room for a write. Callers ask before they send a command, because only they know its purpose.
 //!
-//! Always holds: a write is refused for space only if no other voter could lead it (`owner::space`), or if a witness's log is
-//! full of entries that a copy lacks (`owner::witness_feed`).
+//! Always holds: a write is refused for space only if no other voter could lead it (`owner::replication::space`), or if a witness's log is
+//! full of entries that a copy lacks (`owner::leader::witness_feed`).
 
 use std::sync::atomic::Ordering;
 

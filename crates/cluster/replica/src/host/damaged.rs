@@ -10,9 +10,10 @@ use storage::{Fault, KeyspaceName, LogBatch, ReplicaLogState};
 
 use super::HostOf;
 use crate::damage::{DIVERGED_KEY, Damage, SET_ASIDE_KEY, divergence, listed_replicas, replicas_set_aside};
+use crate::handle::ReplicaHandle;
 use crate::host_context::HostContext;
 use crate::machine::StateMachine;
-use crate::open::{self, Opened};
+use crate::open;
 use crate::shared::ReplicaFaults;
 
 /// What is known of damage before a host opens its replicas.
@@ -39,8 +40,8 @@ impl KnownDamage {
         context: &Arc<HostContext>,
         replica: ReplicaId,
         state: &ReplicaLogState,
-    ) -> storage::Result<Option<Opened<M>>> {
-        let name = KeyspaceName { shard: state.shard, replica, generation: state.generation };
+    ) -> storage::Result<Option<ReplicaHandle<M>>> {
+        let name = open::keyspace_of(replica, state);
         let is_set_aside = self.set_aside.contains(&replica);
         let opened = match self.in_store.get(&name) {
             _ if self.diverged.contains(&replica) => Err(divergence(&format!(

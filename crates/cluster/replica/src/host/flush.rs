@@ -10,13 +10,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use storage::fault::FaultKind;
-use storage::{Fault, KeyspaceName, LogBatch, Purpose};
+use storage::{KeyspaceName, LogBatch, Purpose};
 use tokio::sync::Notify;
 
 use crate::clock_bound;
 use crate::host_context::{HostContext, try_flush};
 use crate::metrics::count;
-use crate::retention::{self, KEPT_KEY, KeptLog};
+use crate::retention::{self, KEPT_KEY};
 use crate::shared::Shared;
 
 /// For so many rounds after its last change, the Raft log removes files that the owner loops have freed meanwhile.
@@ -24,78 +24,8 @@ const IDLE_PURGES: u32 = 3;
 /// The interval on a disk that is nearly full, where each flush lets the Raft log shrink.
 const SCARCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the task needs of a replica, of any state machine.
-pub(crate) trait Flushed: Send + Sync {
-    /// Its keyspace.
-    fn name(&self) -> KeyspaceName;
-    /// Whether it is a witness, whose log is never released.
-    fn is_witness(&self) -> bool;
-    /// Whether something was applied since the last call.
-    fn take_unflushed(&self) -> bool;
-    /// A flush has not taken place after all.
-    fn keep_unflushed(&self);
-    /// The store is durable up to `index`.
-    fn note_durable(&self, index: base::LogIndex);
-    /// The node's Raft log cannot free disk space until this replica compacts its part.
-    fn want_compaction(&self);
-    /// What its Raft log keeps for other replicas.
-    fn kept(&self) -> Option<KeptLog>;
-    /// Keeps nothing more for absent replicas that lack an applied entry up to `index`.
-    fn release(&self, index: base::LogIndex);
-    /// Wakes the owner loop and all readers that wait.
-    fn wake_all(&self);
-    /// Stops the replica, or the node.
-    fn fail(&self, fault: Fault);
-}
-
-impl<S: Send + Sync> Flushed for Shared<S> {
-    fn name(&self) -> KeyspaceName {
-        self.name
-    }
-
-    fn is_witness(&self) -> bool {
-        self.is_witness
-    }
-
-    fn take_unflushed(&self) -> bool {
-        self.unflushed.swap(false, Ordering::SeqCst)
-    }
-
-    fn keep_unflushed(&self) {
-        self.unflushed.store(true, Ordering::SeqCst);
-    }
-
-    fn note_durable(&self, index: base::LogIndex) {
-        self.durable.raise(index.get());
-        self.owner.notify_one();
-    }
-
-    fn want_compaction(&self) {
-        self.compaction_wanted.store(true, Ordering::SeqCst);
-        self.owner.notify_one();
-    }
-
-    fn kept(&self) -> Option<KeptLog> {
-        *self.kept.lock()
-    }
-
-    fn release(&self, index: base::LogIndex) {
-        self.released.raise(index.min(self.applied.index()).get());
-        self.owner.notify_one();
-    }
-
-    fn wake_all(&self) {
-        self.owner.notify_one();
-        self.readers.notify_waiters();
-    }
-
-    fn fail(&self, fault: Fault) {
-        self.report(fault);
-    }
-}
-
 /// Lists the current replicas of the node.
-pub(crate) type Replicas = Box<dyn Fn() -> Vec<Arc<dyn Flushed>> + Send + Sync>;
+pub(crate) type Replicas = Box<dyn Fn() -> Vec<Arc<Shared>> + Send + Sync>;
 
 /// Runs until `stop` resolves or the node has a fault. Then wakes every replica, so that it notices the fault.
 pub(crate) async fn run(
@@ -130,18 +60,21 @@ pub(crate) async fn run(
         Err(fault) = purge(&context, &replicas, &flushed) => context.latch.set(fault.context("purging the Raft log")),
         () = clock_bound::keep_raising(&context) => {}
     }
-    replicas().iter().for_each(|replica| replica.wake_all());
+    for replica in replicas() {
+        replica.owner.notify_one();
+        replica.readers.notify_waiters();
+    }
 }
 
 /// Stops the replicas whose keyspaces the store lists as damaged.
-pub(crate) fn report_damaged(context: &HostContext, replicas: impl FnOnce() -> Vec<Arc<dyn Flushed>>) {
+pub(crate) fn report_damaged(context: &HostContext, replicas: impl FnOnce() -> Vec<Arc<Shared>>) {
     let mut damaged = BTreeMap::from_iter(context.options.store.damaged());
     if damaged.is_empty() {
         return;
     }
     for replica in replicas() {
-        if let Some(fault) = damaged.remove(&replica.name()) {
-            replica.fail(fault);
+        if let Some(fault) = damaged.remove(&replica.name) {
+            replica.report(fault);
         }
     }
 }
@@ -152,7 +85,8 @@ async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Resu
     let lacks_space = !context.disk.allows(Purpose::Background);
     context.read_times.expire(context.options.clock.monotonic(), bytes_applied, lacks_space);
     report_damaged(context, replicas);
-    let unflushed: Vec<_> = replicas().into_iter().filter(|replica| replica.take_unflushed()).collect();
+    let unflushed: Vec<_> =
+        replicas().into_iter().filter(|replica| replica.unflushed.swap(false, Ordering::SeqCst)).collect();
     if !unflushed.is_empty() {
         make_durable(context, &unflushed).await?;
     }
@@ -160,18 +94,18 @@ async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Resu
 }
 
 /// Releases the kept logs that exceed the node's budget. Publishes and records the sizes of the others.
-fn limit_kept(context: &HostContext, replicas: &[Arc<dyn Flushed>]) -> storage::Result<()> {
+fn limit_kept(context: &HostContext, replicas: &[Arc<Shared>]) -> storage::Result<()> {
     let [mut logs, witnessed] = [false, true].map(|is_witness| {
-        let of_kind = replicas.iter().filter(|replica| replica.is_witness() == is_witness);
-        Vec::from_iter(of_kind.filter_map(|replica| replica.kept()))
+        let of_kind = replicas.iter().filter(|replica| replica.is_witness == is_witness);
+        Vec::from_iter(of_kind.filter_map(|replica| *replica.kept.lock()))
     });
     let budget = context.kept_max();
     let excess = BTreeMap::from_iter(
         retention::take_excess(&mut logs, budget).into_iter().map(|log| (log.replica, log)),
     );
     for replica in replicas {
-        if let Some(log) = excess.get(&replica.name().replica) {
-            context.note_released(replica.name().shard, log.amount, "they take most of the node's budget");
+        if let Some(log) = excess.get(&replica.name.replica) {
+            context.note_released(replica.name.shard, log.amount, "they take most of the node's budget");
             replica.release(log.after.next());
         }
     }
@@ -206,7 +140,7 @@ async fn purge(context: &HostContext, replicas: &Replicas, flushed: &Notify) -> 
         }
         let log = context.options.raft_log.clone();
         // A witness should take no disk space at rest, and the engine would keep its old files for later writes.
-        let trims = idle_rounds == IDLE_PURGES && replicas().iter().any(|replica| replica.is_witness());
+        let trims = idle_rounds == IDLE_PURGES && replicas().iter().any(|replica| replica.is_witness);
         let (bytes, pinning) = context
             .blocking(move |_| {
                 if trims {
@@ -219,14 +153,14 @@ async fn purge(context: &HostContext, replicas: &Replicas, flushed: &Notify) -> 
         if !pinning.is_empty() {
             // The engine asks ten times before it copies the entries that a replica keeps.
             idle_rounds = 0;
-            let is_pinning = |replica: &&Arc<dyn Flushed>| pinning.contains(&replica.name().replica);
+            let is_pinning = |replica: &&Arc<Shared>| pinning.contains(&replica.name.replica);
             replicas().iter().filter(is_pinning).for_each(|replica| replica.want_compaction());
         }
     }
 }
 
-async fn make_durable(context: &Arc<HostContext>, unflushed: &[Arc<dyn Flushed>]) -> storage::Result<()> {
-    let names: Vec<_> = unflushed.iter().map(|replica| replica.name()).collect();
+async fn make_durable(context: &Arc<HostContext>, unflushed: &[Arc<Shared>]) -> storage::Result<()> {
+    let names: Vec<_> = unflushed.iter().map(|replica| replica.name).collect();
     let (is_flushed, durable) = context
         .blocking(move |store| {
             let is_flushed = try_flush(store)?;
@@ -243,11 +177,12 @@ async fn make_durable(context: &Arc<HostContext>, unflushed: &[Arc<dyn Flushed>]
         .await?;
     match is_flushed {
         true => count(&context.metrics.flushes, 1),
-        false => unflushed.iter().for_each(|replica| replica.keep_unflushed()),
+        false => unflushed.iter().for_each(|replica| replica.unflushed.store(true, Ordering::SeqCst)),
     }
     for (replica, index) in unflushed.iter().zip(durable) {
         if let Some(index) = index {
-            replica.note_durable(index);
+            replica.durable.raise(index.get());
+            replica.owner.notify_one();
         }
     }
     Ok(())

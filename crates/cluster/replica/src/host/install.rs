@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::receiver::{Incoming, SnapshotReceiver, stop};
 use super::{HostOf, list};
-use crate::group::term_max;
+use crate::group::{response_to, term_max};
 use crate::host_context::try_flush;
 use crate::machine::StateMachine;
 use crate::membership::{Membership, stored_membership};
@@ -281,7 +281,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                 list(&self.inner.witnesses, shard, open::open(context, replica, state, true)?);
                 self.inner.expected_witnesses.lock().remove(&replica);
             }
-            shard => self.list_shard(shard, open::open(context, replica, state, true)?),
+            shard => list(&self.inner.shards, shard, open::open(context, replica, state, true)?),
         }
         Ok(())
     }
@@ -312,13 +312,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 }
 
 fn response_of_missing_replica(message: &Message, room_bytes: u64) -> Option<Message> {
-    let answer = |msg_type| Message {
-        msg_type,
-        from: message.to,
-        to: message.from,
-        term: message.term,
-        ..Message::default()
-    };
+    let answer = |msg_type| response_to(message, msg_type);
     match message.get_msg_type() {
         MessageType::MsgAppend => {
             Some(Message { index: message.index, reject: true, ..answer(MessageType::MsgAppendResponse) })
@@ -369,16 +363,8 @@ mod tests {
     /// A log of term 4, compacted up to `truncated`, whose last entry is `last`.
     fn log(truncated: u64, last: u64) -> (storage::memory::MemoryRaftLog, ReplicaLogState) {
         let (_, log) = MemoryDisk::new().open().expect("an empty disk");
-        let state = ReplicaLogState {
-            shard: ShardId(2),
-            term: Term(4),
-            vote: None,
-            commit: LogIndex(truncated),
-            generation: Generation(1),
-            truncated_index: LogIndex(truncated),
-            truncated_term: Term(4),
-            membership: Bytes::new(),
-        };
+        let name = KeyspaceName { shard: ShardId(2), replica: REPLICA, generation: Generation(1) };
+        let state = open::state_before_log(name, LogIndex(truncated), Term(4), Bytes::new());
         let entry = |index| LogEntry { index: LogIndex(index), term: Term(4), kind: 0, data: Bytes::new() };
         let entries = (truncated + 1..=last).map(entry).collect();
         let writes = ReplicaWrites { entries, state: Some(state.clone()), ..ReplicaWrites::default() };
@@ -387,8 +373,8 @@ mod tests {
         (log, state)
     }
 
-    fn has((log, state): (storage::memory::MemoryRaftLog, ReplicaLogState), index: u64, term: u64) -> bool {
-        let header = SnapshotHeader {
+    fn header(index: u64, term: u64) -> SnapshotHeader {
+        SnapshotHeader {
             shard: ShardId(2),
             from: ReplicaId(8),
             to: REPLICA,
@@ -396,8 +382,11 @@ mod tests {
             index: LogIndex(index),
             index_term: Term(term),
             membership: Bytes::new(),
-        };
-        has_covered_entries(&log, &state, &header).expect("readable")
+        }
+    }
+
+    fn has((log, state): (storage::memory::MemoryRaftLog, ReplicaLogState), index: u64, term: u64) -> bool {
+        has_covered_entries(&log, &state, &header(index, term)).expect("readable")
     }
 
     #[test]
@@ -412,15 +401,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_is_not_needed_acknowledges_only_what_it_covers() {
-        let header = SnapshotHeader {
-            shard: ShardId(2),
-            from: ReplicaId(8),
-            to: REPLICA,
-            term: Term(5),
-            index: LogIndex(7),
-            index_term: Term(4),
-            membership: Bytes::new(),
-        };
+        let header = header(7, 4);
         assert_eq!(check_needed(&header, LogIndex(6)), Ok(()));
         let Err(NotInstalled::NotNeeded(answer)) = check_needed(&header, LogIndex(20)) else {
             panic!("the replica has it");

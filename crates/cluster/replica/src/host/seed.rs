@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use base::{Code, Error, NodeId, ReplicaId, ShardId};
 use storage::{Fault, FaultKind, KeyspaceName, KvBatch, Purpose};
 
-use super::HostOf;
+use super::{HostOf, list};
 use crate::group::INITIAL_INDEX;
 use crate::host_context::HostContext;
 use crate::machine::StateMachine;
@@ -113,7 +113,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         let opened = open::replace(context, name, &header)
             .await
             .and_then(|state| open::open(context, replica, &state, false));
-        self.list_shard(shard, opened.map_err(|fault| self.fail(fault))?);
+        list(&self.inner.shards, shard, opened.map_err(|fault| self.fail(fault))?);
         Ok(())
     }
 

@@ -10,7 +10,8 @@ use base::{LogIndex, NodeId, ReplicaId, ShardId, Term};
 use raft::eraftpb::{Message, MessageType};
 use storage::KvBatch;
 
-use super::{HostOf, Running, list};
+use super::{HostOf, is_intact, list};
+use crate::group::response_to;
 use crate::handle::ReplicaHandle;
 use crate::machine::StateMachine;
 use crate::membership::{MEMBERSHIP_KEY, Membership};
@@ -68,8 +69,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         }
         let mut initial = KvBatch::default();
         initial.put(MEMBERSHIP_KEY, membership.encode());
-        let opened = self.create_and_open(shard, replica, membership, initial).await;
-        list(&self.inner.witnesses, shard, opened.map_err(|fault| self.fail(fault))?);
+        let opened = self.create_and_open(shard, replica, membership, initial).await?;
+        list(&self.inner.witnesses, shard, opened);
         self.deliver_early_messages(shard);
         Ok(())
     }
@@ -93,13 +94,9 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     pub(super) fn response_of_expected_witness(&self, message: &Message) -> Option<Message> {
         let is_pre_vote = message.get_msg_type() == MessageType::MsgRequestPreVote;
         (is_pre_vote && self.expects_witness(ReplicaId(message.to))).then(|| Message {
-            msg_type: MessageType::MsgRequestPreVoteResponse,
-            from: message.to,
-            to: message.from,
-            term: message.term,
             reject: true,
             context: UNBORN_CONTEXT.into(),
-            ..Message::default()
+            ..response_to(message, MessageType::MsgRequestPreVoteResponse)
         })
     }
 
@@ -119,17 +116,12 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     pub(super) fn witness_handle(&self, shard: ShardId) -> Option<ReplicaHandle<WitnessMachine>> {
-        self.inner
-            .witnesses
-            .load()
-            .get(&shard)
-            .filter(Running::is_intact)
-            .map(|running| running.handle.clone())
+        self.inner.witnesses.load().get(&shard).filter(is_intact).cloned()
     }
 
     pub(super) fn witness_handles(&self) -> Vec<ReplicaHandle<WitnessMachine>> {
         let witnesses = self.inner.witnesses.load();
-        witnesses.values().filter(Running::is_intact).map(|running| running.handle.clone()).collect()
+        witnesses.values().filter(is_intact).cloned().collect()
     }
 
     /// Whether a witness has the memory for a message. The leader sends dropped entries again.

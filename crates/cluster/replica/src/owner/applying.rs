@@ -14,6 +14,7 @@ use crate::bugs::Bug;
 use crate::entry::{self, rebuild_cost};
 use crate::group::Logging;
 use crate::machine::StateMachine;
+use crate::shared::Published;
 use crate::trace::Event;
 
 /// The owner loop's end of the apply side.
@@ -24,18 +25,22 @@ pub(crate) struct Applying<M: StateMachine> {
 }
 
 impl<M: StateMachine> Applying<M> {
-    pub(crate) fn new(core: &Core<M>) -> Applying<M> {
-        let applier = Applier::new(core.context.clone(), core.shared.clone(), core.slot.clone());
+    pub(crate) fn new(core: &Core, published: Arc<Published<M::State>>) -> Applying<M> {
+        let applier = Applier::new(core.context.clone(), core.shared.clone(), published, core.slot.clone());
         Applying { applier: Arc::new(applier), applied_early: None }
+    }
+
+    pub(crate) fn state(&self) -> Arc<M::State> {
+        self.applier.published.state()
     }
 
     /// Takes the committed entries up to `index`. Calls `on_change` after each change of the membership, before it is published.
     pub(crate) fn commit(
         &self,
-        core: &mut Core<M>,
+        core: &mut Core,
         index: LogIndex,
         entries: Vec<Entry>,
-        mut on_change: impl FnMut(&mut Core<M>),
+        mut on_change: impl FnMut(&mut Core),
     ) -> storage::Result<()> {
         core.shared.commit.raise(index.get());
         core.trace(|| Event::Committed { index });
@@ -64,12 +69,11 @@ impl<M: StateMachine> Applying<M> {
             committed.retain(|committed| Some(committed.index) > self.applied_early);
         }
         self.applier.submit(committed);
-
         Ok(())
     }
 
     /// With an injected bug, a follower applies entries that it is about to log.
-    pub(crate) fn apply_early(&mut self, core: &Core<M>, logging: &Logging) {
+    pub(crate) fn apply_early(&mut self, core: &Core, logging: &Logging) {
         if core.group.leads() || !core.has_bug(Bug::ApplyBeforeCommit) {
             return;
         }
@@ -86,10 +90,10 @@ impl<M: StateMachine> Applying<M> {
 }
 
 /// A committed change takes effect. Returns what the apply side has to store.
-fn apply_change<M: StateMachine>(
-    core: &mut Core<M>,
+fn apply_change(
+    core: &mut Core,
     entry: &Entry,
-    on_change: impl FnOnce(&mut Core<M>),
+    on_change: impl FnOnce(&mut Core),
 ) -> storage::Result<Change> {
     let (state, added) = core.group.apply_change(&entry.data)?;
     let membership = core.members().changed(&state, &added);

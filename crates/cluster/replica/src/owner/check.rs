@@ -37,13 +37,8 @@ pub(crate) struct MessageCheck {
 
 impl MessageCheck {
     /// Whether a message of the node `from` may be handled.
-    pub(crate) fn accepts(
-        &mut self,
-        core: &Core<impl StateMachine>,
-        from: NodeId,
-        message: &Message,
-    ) -> bool {
-        if let Err(reason) = check_message(core, from, message) {
+    pub(crate) fn accepts<M: StateMachine>(&mut self, core: &Core, from: NodeId, message: &Message) -> bool {
+        if let Err(reason) = check_message::<M>(core, from, message) {
             self.note_refused(core, from, message, reason);
             return false;
         }
@@ -54,13 +49,7 @@ impl MessageCheck {
     }
 
     /// Logs a refusal, but not each of many.
-    fn note_refused(
-        &mut self,
-        core: &Core<impl StateMachine>,
-        from: NodeId,
-        message: &Message,
-        reason: String,
-    ) {
+    fn note_refused(&mut self, core: &Core, from: NodeId, message: &Message, reason: String) {
         count(&core.context.metrics.messages_refused, 1);
         let now = core.ticks.now();
         if self.refusal_logged.is_none_or(|logged| now >= logged + LOG_TICKS_MIN) {
@@ -81,7 +70,7 @@ impl MessageCheck {
 }
 
 /// Fails with the reason if no correct replica on the node `from` can have sent the message.
-fn check_message<M: StateMachine>(core: &Core<M>, from: NodeId, message: &Message) -> Result<(), String> {
+fn check_message<M: StateMachine>(core: &Core, from: NodeId, message: &Message) -> Result<(), String> {
     let sender = ReplicaId(message.from);
     if let Some(node) = core.members().nodes.get(&sender).filter(|node| **node != from) {
         return Err(format!("it is in the name of {sender}, which is on {node}"));

@@ -23,13 +23,8 @@ impl<M: StateMachine> Owner<M> {
                     self.role.wake(&mut self.core);
                     self.update_role();
                     if let Some((leader, answer)) = self.role.leader_for(answer) {
-                        leader.change_membership(
-                            &mut self.core,
-                            &self.replication.sending,
-                            from,
-                            changes,
-                            answer,
-                        );
+                        let sending = &self.replication.sending;
+                        leader.change_membership(&mut self.core, sending, from, changes, answer);
                     }
                 }
                 Control::AwaitCopies(copies, answer) => {
@@ -88,19 +83,14 @@ impl<M: StateMachine> Owner<M> {
 
     fn progress(&self) -> BTreeMap<ReplicaId, LogIndex> {
         // A witness does not lag by the entries that this leader holds back.
-        let held = self
-            .role
-            .held_witness()
-            .map(|(witness, _)| witness)
-            .filter(|witness| self.core.is_live(*witness));
+        let core = &self.core;
+        let held =
+            self.role.held_witness().map(|(witness, _)| witness).filter(|witness| core.is_live(*witness));
         let matched = |replica: &ReplicaId| {
-            let matched = self.core.group.matched(*replica)?;
-            Some((
-                *replica,
-                if held == Some(*replica) { matched.max(self.core.group.commit()) } else { matched },
-            ))
+            let matched = core.group.matched(*replica)?;
+            Some((*replica, if held == Some(*replica) { matched.max(core.group.commit()) } else { matched }))
         };
-        self.core.members().nodes.keys().filter_map(matched).collect()
+        core.members().nodes.keys().filter_map(matched).collect()
     }
 
     fn progress_of_live(&self) -> BTreeMap<ReplicaId, LogIndex> {

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 
 use base::id::CATALOG_SHARD;
 use base::{HybridClock, LogIndex, ReplicaId, ShardId, Timestamp};
-use raft::eraftpb::Message;
 
 use self::memberships::MembershipHistory;
 use self::peers::Peers;
@@ -23,7 +22,6 @@ use crate::activity::Slot;
 use crate::bugs::Bug;
 use crate::group::Group;
 use crate::host_context::HostContext;
-use crate::machine::StateMachine;
 use crate::membership::Membership;
 use crate::retention::LogSizes;
 use crate::shared::Shared;
@@ -33,9 +31,9 @@ use crate::trace::Event;
 const SENT_BYTES_MAX: u64 = 8 << 20;
 
 /// One replica as a member of its Raft group.
-pub(crate) struct Core<M: StateMachine> {
+pub(crate) struct Core {
     pub(crate) context: Arc<HostContext>,
-    pub(crate) shared: Arc<Shared<M::State>>,
+    pub(crate) shared: Arc<Shared>,
     /// Its standing in the node's reports.
     pub(crate) slot: Arc<Slot>,
     pub(crate) group: Group,
@@ -51,7 +49,7 @@ pub(crate) struct Core<M: StateMachine> {
     pub(crate) log_sizes: LogSizes,
 }
 
-impl<M: StateMachine> Core<M> {
+impl Core {
     pub(crate) fn own(&self) -> ReplicaId {
         self.shared.name.replica
     }
@@ -85,10 +83,6 @@ impl<M: StateMachine> Core<M> {
         self.context.trace(self.own(), event);
     }
 
-    pub(crate) fn step(&mut self, message: Message) {
-        self.group.step(message, self.context.options.entropy.as_ref());
-    }
-
     pub(crate) fn holds_lease(&self) -> bool {
         self.shared.lease.holds(self.clock())
     }
@@ -100,7 +94,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Whether a member is a witness that gets a snapshot instead of the entries after `after`.
     pub(crate) fn skips_entries(&self, member: ReplicaId, after: LogIndex) -> bool {
-        !M::IS_WITNESS
+        !self.shared.is_witness
             && self.members().is_witness(member)
             && !self.keeps_change()
             && self.log_sizes.between(after, self.applied).bytes > SENT_BYTES_MAX

@@ -100,7 +100,7 @@ impl<M: StateMachine> Deferred<M> {
     }
 
     /// Queues such a command if it is too early, and drops it if it is too late.
-    pub(crate) fn keep_order(&mut self, core: &Core<M>, mut request: Request<M>) {
+    pub(crate) fn keep_order(&mut self, core: &Core, mut request: Request<M>) {
         if request.deferral.is_some() {
             return self.end_deferral(core, &request);
         }
@@ -110,7 +110,7 @@ impl<M: StateMachine> Deferred<M> {
 
     /// Notes that a command is evaluated or refused.
     #[inline]
-    pub(crate) fn end_deferral(&mut self, core: &Core<M>, request: &Request<M>) {
+    pub(crate) fn end_deferral(&mut self, core: &Core, request: &Request<M>) {
         let Some(deferral) = &request.deferral else { return };
         self.unfinished.remove(&deferral.ticket);
         if !self.queued.is_empty() {
@@ -119,7 +119,7 @@ impl<M: StateMachine> Deferred<M> {
     }
 
     /// Answers the waiting commands with an error.
-    pub(crate) fn refuse_waiting(&mut self, core: &Core<M>, waiting: &mut Vec<Request<M>>, error: &Error) {
+    pub(crate) fn refuse_waiting(&mut self, core: &Core, waiting: &mut Vec<Request<M>>, error: &Error) {
         for request in std::mem::take(waiting) {
             self.end_deferral(core, &request);
             send(request.answer, Err(error.clone()));
@@ -130,7 +130,7 @@ impl<M: StateMachine> Deferred<M> {
     #[cold]
     pub(crate) fn defer(
         &mut self,
-        core: &Core<M>,
+        core: &Core,
         mut request: Request<M>,
         mut misses: Misses,
         view: Arc<dyn View>,

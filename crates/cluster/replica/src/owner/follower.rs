@@ -6,7 +6,6 @@ use base::{NodeId, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
 
 use super::core::Core;
-use crate::machine::StateMachine;
 
 /// Ticks without a leader after which waiting commands are refused, so that their senders look for the primary
 /// elsewhere.
@@ -39,12 +38,7 @@ impl Follower {
     }
 
     /// A leader that transfers its leadership asks this replica to campaign. A request of a newer term replaces an older one.
-    pub(crate) fn receive_timeout_now(
-        &mut self,
-        core: &Core<impl StateMachine>,
-        from: NodeId,
-        message: Message,
-    ) {
+    pub(crate) fn receive_timeout_now(&mut self, core: &Core, from: NodeId, message: Message) {
         // A witness has served nothing that its successor could take over.
         if !core.members().is_witness(ReplicaId(message.from)) {
             let mut transfer = core.shared.transfer.lock();
@@ -56,29 +50,29 @@ impl Follower {
 
     /// Campaigns if a leader has asked for it. This waits while a change of the membership is committed and not
     /// applied, because the library would drop the request. It also waits while the log of a sole voter is not durable.
-    pub(crate) fn campaign_if_requested(&mut self, core: &mut Core<impl StateMachine>) {
+    pub(crate) fn campaign_if_requested(&mut self, core: &mut Core) {
         let is_taken = core.shared.commit.index() >= core.group.commit();
         let may_campaign = is_taken && core.memberships.is_applied(core.applied) && core.group.may_campaign();
         if let Some(message) = self.pending_timeout_now.take_if(|_| may_campaign) {
-            core.step(message);
+            core.group.step(message);
         }
     }
 }
 
 /// Campaigns at once if this replica is a voter and nobody leads.
-pub(crate) fn campaign(core: &mut Core<impl StateMachine>) -> storage::Result<()> {
+pub(crate) fn campaign(core: &mut Core) -> storage::Result<()> {
     let has_leader = core.group.leads() || core.group.other_leader().is_some();
     // A new campaign would discard the votes that are on their way.
     let awaits_votes = core.group.is_candidate() && core.ticks.has_round_trip();
     if has_leader || awaits_votes || !core.members().voters.contains(&core.own()) {
         return Ok(());
     }
-    core.group.campaign(core.context.options.entropy.as_ref())
+    core.group.campaign()
 }
 
 /// The leader's node is probably lost. Each voting copy gets its own election timeout, so that they campaign one after
 /// the other.
-pub(crate) fn expect_election(core: &mut Core<impl StateMachine>) {
+pub(crate) fn expect_election(core: &mut Core) {
     let Some(leader) = core.group.other_leader() else { return };
     let membership = core.members();
     let candidates =
@@ -88,9 +82,9 @@ pub(crate) fn expect_election(core: &mut Core<impl StateMachine>) {
     }
 }
 
-/// The pre-votes with which a learner that knows no leader wakes its group. It never campaigns, so a quiesced leader would not hear of it. Such a pre-vote
-/// names an empty log, so every voter refuses it.
-pub(crate) fn search_leader(core: &Core<impl StateMachine>) -> Option<Vec<Message>> {
+/// The pre-votes with which a learner that knows no leader wakes its group. It never campaigns, so a quiesced leader would not hear of it.
+/// Such a pre-vote names an empty log, so every voter refuses it.
+pub(crate) fn search_leader(core: &Core) -> Option<Vec<Message>> {
     let is_due = core.group.other_leader().is_none()
         && core.ticks.now().is_multiple_of(SEARCH_TICKS)
         && core.members().learners.contains(&core.own());

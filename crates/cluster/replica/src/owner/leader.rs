@@ -72,7 +72,7 @@ pub(crate) struct Leader<M: StateMachine> {
 
 impl<M: StateMachine> Leader<M> {
     /// Begins the term that the group has just won.
-    pub(crate) fn begin(core: &Core<M>, overlay: Overlay) -> Leader<M> {
+    pub(crate) fn begin(core: &Core, overlay: Overlay) -> Leader<M> {
         if !core.has_bug(Bug::PromiseNotKept) {
             // The previous leader may have closed the shard at these times.
             core.clock().keep_promises();
@@ -106,7 +106,7 @@ impl<M: StateMachine> Leader<M> {
 
     /// Ends the term, and answers everyone who still waits with an error. Other leaders may overwrite the entries of this one. Those that
     /// they keep are applied before this replica evaluates again. Only an injected bug leaves them in `lost_overlay`.
-    pub(crate) fn end(mut self, core: &mut Core<M>, catch_ups: &CatchUps, lost_overlay: &mut Overlay) {
+    pub(crate) fn end(mut self, core: &mut Core, catch_ups: &CatchUps, lost_overlay: &mut Overlay) {
         self.feed.send_held(core, catch_ups, None);
         core.shared.lease.revoke();
         self.publish_awaited(core, None);
@@ -144,7 +144,7 @@ impl<M: StateMachine> Leader<M> {
         self.has_transferred
     }
 
-    pub(crate) fn transfer_to(&mut self, core: &mut Core<M>, successor: ReplicaId) {
+    pub(crate) fn transfer_to(&mut self, core: &mut Core, successor: ReplicaId) {
         // The lease ends first: the other replica may win its election at any time from now on.
         core.shared.lease.revoke();
         self.has_transferred = true;
@@ -153,7 +153,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// The store has applied more entries, after those up to `before`.
-    pub(crate) fn note_applied(&mut self, core: &Core<M>, before: LogIndex) {
+    pub(crate) fn note_applied(&mut self, core: &Core, before: LogIndex) {
         self.overlay.remove_applied(core.applied);
         self.admission.note_applied(core.applied);
         if !M::IS_WITNESS && !self.has_begun_at(before) && self.has_begun_at(core.applied) {
@@ -163,7 +163,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Answers all that waited for the commit of the entries up to `index`.
-    pub(crate) fn note_committed(&mut self, core: &Core<M>, index: LogIndex) {
+    pub(crate) fn note_committed(&mut self, core: &Core, index: LogIndex) {
         for (change, answer) in self.membership_changes.extract_if(.., |(change, _)| *change <= index) {
             send(answer, Ok(change));
         }
@@ -178,7 +178,7 @@ impl<M: StateMachine> Leader<M> {
 }
 
 /// Sends the answers that waited for the entry at `index`.
-fn answer_all<M: StateMachine>(core: &Core<M>, index: LogIndex, answers: Answers<M::Reply>) {
+fn answer_all<R>(core: &Core, index: LogIndex, answers: Answers<R>) {
     core.trace(|| Event::Answered { index, commands: answers.len() });
     answers.into_iter().for_each(|(answer, reply)| send(answer, reply));
 }

@@ -28,7 +28,7 @@ impl<M: StateMachine> Owner<M> {
     /// Passes a message of the node `from` to the parts that it concerns, and to the group.
     pub(super) fn receive(&mut self, from: NodeId, message: Message) {
         let Owner { core, role, replication, .. } = self;
-        if !self.check.accepts(core, from, &message) || drops_entries(core, &message) {
+        if !self.check.accepts::<M>(core, from, &message) || drops_entries(core, &message) {
             return;
         }
         if is_receipt(&message) {
@@ -122,7 +122,6 @@ impl<M: StateMachine> Owner<M> {
             let is_urgent =
                 messages.iter().filter(|message| is_urgent(core, &replication.grants, message)).count() > 0;
             messages.iter().for_each(|message| core.trace(|| Event::sent(message, is_urgent)));
-
             // A replica without a node was removed after the message was made.
             if let Some(node) = core.node_of(replica) {
                 let urgency = match is_urgent {
@@ -143,7 +142,7 @@ impl<M: StateMachine> Owner<M> {
 /// - Responses to such heartbeats, unless this replica has entries that are not committed: the leader may have
 ///   missed that it has them.
 /// - Repeated acknowledgements of committed entries.
-fn is_urgent(core: &mut Core<impl StateMachine>, grants: &Grants, message: &Message) -> bool {
+fn is_urgent(core: &mut Core, grants: &Grants, message: &Message) -> bool {
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => is_awaited(message),
         MessageType::MsgHeartbeatResponse => {

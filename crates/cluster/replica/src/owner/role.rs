@@ -49,7 +49,7 @@ impl<M: StateMachine> Role<M> {
         Some((leader, answer))
     }
 
-    pub(crate) fn may_evaluate(&self, core: &Core<M>) -> bool {
+    pub(crate) fn may_evaluate(&self, core: &Core) -> bool {
         self.leader().is_some_and(|leader| leader.may_evaluate(core))
     }
 
@@ -59,7 +59,7 @@ impl<M: StateMachine> Role<M> {
     }
 
     /// Wakes the replica if it is quiesced, and keeps a leader awake for a while.
-    pub(crate) fn wake(&mut self, core: &mut Core<M>) {
+    pub(crate) fn wake(&mut self, core: &mut Core) {
         match self {
             Role::Leader(leader) => leader.wake(core),
             Role::Follower(_) => core.end_quiescence(),
@@ -70,7 +70,7 @@ impl<M: StateMachine> Role<M> {
     /// Returns whether a term as leader has ended.
     pub(crate) fn update(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         catch_ups: &CatchUps,
         lost_overlay: &mut Overlay,
     ) -> bool {
@@ -102,7 +102,7 @@ impl<M: StateMachine> Role<M> {
 }
 
 /// Publishes the leader, for tasks that look for the primary.
-fn publish_leader(core: &Core<impl StateMachine>) {
+fn publish_leader(core: &Core) {
     let own = core.own();
     let leader =
         if core.group.leads() || core.serves_for_witness() { Some(own) } else { core.other_primary() };

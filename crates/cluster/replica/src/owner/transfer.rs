@@ -40,28 +40,21 @@ impl<M: StateMachine> Owner<M> {
 
     /// The other voter with the longest log, preferably one that responds.
     fn most_advanced_voter(&self) -> Option<ReplicaId> {
-        self.core.successors().max_by_key(|voter| {
-            (
-                self.core.is_responding(*voter),
-                !self.replication.space.is_paused(*voter),
-                self.core.group.matched(*voter),
-            )
+        let (core, space) = (&self.core, &self.replication.space);
+        core.successors().max_by_key(|voter| {
+            (core.is_responding(*voter), !space.is_paused(*voter), core.group.matched(*voter))
         })
     }
 
     /// Lets a witness that leads transfer its leadership to the first copy that has all entries.
     pub(super) fn hand_over(&mut self) -> storage::Result<()> {
-        if !self.core.group.leads()
-            || self.core.group.is_transferring()
-            || self.core.has_bug(Bug::WitnessKeepsLeading)
-        {
+        let (core, group) = (&self.core, &self.core.group);
+        if !group.leads() || group.is_transferring() || core.has_bug(Bug::WitnessKeepsLeading) {
             return Ok(());
         }
-        let is_level = |copy: &ReplicaId| {
-            self.core.could_succeed(*copy)
-                && self.core.group.matched(*copy) == Some(self.core.group.last_index())
-        };
-        let Some(copy) = self.core.successors().find(is_level) else { return Ok(()) };
+        let is_level =
+            |copy: &ReplicaId| core.could_succeed(*copy) && group.matched(*copy) == Some(group.last_index());
+        let Some(copy) = core.successors().find(is_level) else { return Ok(()) };
         self.transfer_to(copy);
         self.drive()
     }
@@ -71,7 +64,7 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn step_down(&mut self) {
         self.core.shared.lease.revoke();
         let successor = self.most_advanced_voter();
-        self.core.group.step_down(self.core.context.options.entropy.as_ref());
+        self.core.group.step_down();
         self.update_role();
         if let Some(to) = successor {
             self.core.trace(|| Event::Transfers { to });

@@ -12,7 +12,6 @@ use base::limits::SESSION_IDLE_MS_MAX;
 use base::{MonoTime, Timestamp};
 
 use super::core::Core;
-use crate::machine::StateMachine;
 
 /// How long a session may be idle.
 const IDLE_MAX: Duration = Duration::from_millis(SESSION_IDLE_MS_MAX);
@@ -24,10 +23,10 @@ const MILESTONE_INTERVAL: Duration = Duration::from_secs(50);
 pub(crate) struct Milestones(VecDeque<(MonoTime, Timestamp)>);
 
 impl Milestones {
-    /// Adds a milestone. Returns up to which time records are idle.
-    pub(crate) fn advance<M: StateMachine>(&mut self, core: &Core<M>) -> Option<Timestamp> {
+    /// Adds a milestone if the shard is complete. Returns up to which time records are idle.
+    pub(crate) fn advance(&mut self, core: &Core, is_complete: bool) -> Option<Timestamp> {
         let (now, time) = (core.clock().monotonic(), core.clock().now());
-        if M::is_complete(&core.shared.state()) {
+        if is_complete {
             self.add(now, core.newest_time);
         }
         let idle_until = self.idle_until(now, time);

@@ -1,4 +1,4 @@
-//! A follower's read lease: until when it may answer linearizable reads (`owner::read_leases`).
+//! A follower's read lease: until when it may answer linearizable reads (`owner::replication::read_leases`).
 //!
 //! Always holds: an acknowledgement is published here before it is sent, and a change of the membership before it is applied.
 

@@ -180,7 +180,13 @@ impl Iterator for Chunks {
 
 impl Chunks {
     fn read(&mut self) -> storage::Result<Option<Chunk>> {
-        let blocks = take(&mut self.source, self.chunk_bytes, |block| block.handled_bytes)?;
+        let (mut blocks, mut bytes) = (Vec::new(), 0);
+        while bytes < self.chunk_bytes
+            && let Some(block) = self.source.next().transpose()?
+        {
+            bytes += block.handled_bytes;
+            blocks.push(block);
+        }
         // Even a stream without blocks has a chunk, by which the receiver checks its position.
         if self.count == 0 {
             for block in &blocks {
@@ -221,22 +227,6 @@ impl Chunks {
         (self.position, self.count) = (through, self.count + 1);
         Ok(())
     }
-}
-
-/// The next items, until their sizes reach `bytes_max`.
-fn take<T>(
-    scan: &mut impl Iterator<Item = storage::Result<T>>,
-    bytes_max: usize,
-    size: impl Fn(&T) -> usize,
-) -> storage::Result<Vec<T>> {
-    let (mut items, mut bytes) = (Vec::new(), 0);
-    while bytes < bytes_max
-        && let Some(item) = scan.next().transpose()?
-    {
-        bytes += size(&item);
-        items.push(item);
-    }
-    Ok(items)
 }
 
 /// The lowest key of a snapshot above this one. Keys that begin with a zero byte belong to the store.

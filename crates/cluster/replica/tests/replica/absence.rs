@@ -4,11 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::NodeId;
-use replica::{MemberChange, Membership};
+use replica::MemberChange;
 
-use crate::support::{Cluster, SHARD, initial, machine_command};
+use crate::support::{Cluster, NODES, SHARD, initial, machine_command};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const PRESENT: [NodeId; 2] = [NodeId(1), NodeId(2)];
 const ABSENT: NodeId = NodeId(3);
 const LOG_ENTRIES: u64 = 4;
@@ -35,10 +34,7 @@ async fn repeat(cluster: &Cluster, command: &str, times: u64) {
 
 async fn group_that_has_missed(command: &str) -> Cluster {
     let mut cluster = Cluster::keeping(LOG_ENTRIES, KEPT_ENTRIES);
-    for node in NODES {
-        cluster.start(node).await;
-    }
-    cluster.create(&NODES, &initial()).await;
+    cluster.start_group(&NODES).await;
     settle().await;
     repeat(&cluster, "incr n", 2 * LOG_ENTRIES).await;
     cluster.crash(ABSENT);
@@ -79,8 +75,7 @@ async fn the_entries_outlast_new_leaders_and_restarts() {
         let mut cluster = group_that_has_missed("incr n").await;
         change_leader(&cluster).await;
         for &node in restarted {
-            cluster.crash(node);
-            cluster.start(node).await;
+            cluster.restart(node).await;
         }
         settle().await;
         repeat(&cluster, "incr n", 2 * LOG_ENTRIES).await;
@@ -107,8 +102,7 @@ async fn nothing_is_kept_once_a_snapshot_is_cheaper_also_after_a_restart() {
     let overwrite = format!("set a {}", "x".repeat(20_000));
     let mut cluster = group_that_has_missed(&overwrite).await;
     for node in PRESENT {
-        cluster.crash(node);
-        cluster.start(node).await;
+        cluster.restart(node).await;
     }
     settle().await;
     assert!(kept(&cluster) >= [MISSED; 2]);
@@ -180,23 +174,16 @@ async fn a_window_of_lost_batches_is_sent_again() {
 async fn a_founder_that_has_missed_the_whole_group_has_a_moment_to_create_its_replica() {
     for creates in [true, false] {
         let mut cluster = Cluster::keeping(LOG_ENTRIES, KEPT_ENTRIES);
-        let members = Membership::of_voters(NODES.map(|node| (Cluster::replica_on(node), node)));
-        let create = async |cluster: &Cluster, node| {
-            let host = &cluster.node(node).host;
-            host.create_replica(SHARD, Cluster::replica_on(node), &members, initial())
-                .await
-                .expect("created");
-        };
         for node in PRESENT {
             cluster.start(node).await;
-            create(&cluster, node).await;
+            cluster.create_on(node, &NODES, initial()).await;
         }
         settle().await;
         repeat(&cluster, "incr n", MISSED).await;
         cluster.start(ABSENT).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         match creates {
-            true => create(&cluster, ABSENT).await,
+            true => cluster.create_on(ABSENT, &NODES, initial()).await,
             false => settle().await,
         }
         assert_eq!(snapshots_to_catch_up(&cluster).await, u64::from(!creates));

@@ -8,9 +8,8 @@ use base::{NodeId, ReplicaId, ShardId};
 use replica::{Membership, ReplicaHandle};
 use tokio::task::JoinHandle;
 
-use crate::support::{Cluster, KvCommand, KvMachine, initial};
+use crate::support::{Cluster, KvCommand, KvMachine, NODES, initial, pass};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const LEADER: NodeId = NodeId(1);
 const SLOW: NodeId = NodeId(2);
 /// Too large to be applied at once.
@@ -22,10 +21,6 @@ const SHARDS: Range<u64> = 10..30;
 const OTHER_SHARD: u64 = 30;
 /// The writes of a client.
 const WRITES: u64 = 6;
-
-async fn pass(ms: u64) {
-    tokio::time::sleep(Duration::from_millis(ms)).await;
-}
 
 fn replica_on(node: NodeId, shard: u64) -> ReplicaId {
     ReplicaId(shard * 10 + u64::from(node.get()))

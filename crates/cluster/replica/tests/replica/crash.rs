@@ -4,12 +4,7 @@ use base::{Generation, LogIndex, ReplicaId};
 use storage::memory::{DiskPart, MemoryDisk};
 use storage::{KeyspaceName, KvBatch, Store};
 
-use crate::support::{KvCommand, NodeOptions, REPLICA, SHARD, TestNode};
-
-fn run<R>(test: impl Future<Output = R>) -> R {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("a runtime").block_on(test)
-}
+use crate::support::{KvCommand, NodeOptions, REPLICA, SHARD, TestNode, run};
 
 const OPTIONS: NodeOptions = NodeOptions { manual: false, log_entries_max: 8 };
 

@@ -2,27 +2,24 @@
 
 use std::time::Duration;
 
-use base::{Code, NodeId};
+use base::Code;
 use storage::KvBatch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{Cluster, KvCommand, SHARD, TestNode};
-
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+use crate::support::{Cluster, KvCommand, NODES, TestNode};
 
 type Sent = JoinHandle<base::Result<Option<String>>>;
 
 /// A group that the first node leads.
 async fn group() -> Cluster {
     let mut cluster = Cluster::new(1_000);
-    let membership = replica::Membership::of_voters(NODES.map(|node| (Cluster::replica_on(node), node)));
     for node in NODES {
         cluster.start(node).await;
-        let (host, mut stored) = (&cluster.node(node).host, KvBatch::default());
+        let mut stored = KvBatch::default();
         stored.put("cold", "41");
         stored.put("cold text", "a".repeat(10_000));
-        host.create_replica(SHARD, Cluster::replica_on(node), &membership, stored).await.expect("created");
+        cluster.create_on(node, &NODES, stored).await;
     }
     cluster.node(NODES[0]).handle().campaign().await;
     sleep(Duration::from_secs(1)).await;

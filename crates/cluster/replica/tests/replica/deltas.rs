@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::NodeId;
 use bytes::Bytes;
 use futures::future::join_all;
 use replica::offline;
@@ -11,9 +10,8 @@ use storage::memory::MemoryDisk;
 use storage::{KvBatch, Store};
 use tokio::time::sleep;
 
-use crate::support::{Cluster, KvCommand, NodeOptions, TestNode};
+use crate::support::{Cluster, KvCommand, NODES, NodeOptions, TestNode};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const BYTES: usize = 10_000;
 /// Longer than the interval of flushes.
 const PAUSE: Duration = Duration::from_secs(6);
@@ -40,13 +38,9 @@ async fn append(node: &TestNode, letters: &str) -> u64 {
 /// A group that the first node leads. The last one begins with a text of this letter.
 async fn group(log_entries_max: u64, letter: &str) -> Cluster {
     let mut cluster = Cluster::new(log_entries_max);
-    let membership = replica::Membership::of_voters(NODES.map(|node| (Cluster::replica_on(node), node)));
     for (node, letter) in NODES.into_iter().zip(["a", "a", letter]) {
         cluster.start(node).await;
-        let (host, replica) = (&cluster.node(node).host, Cluster::replica_on(node));
-        host.create_replica(crate::support::SHARD, replica, &membership, stored(letter))
-            .await
-            .expect("created");
+        cluster.create_on(node, &NODES, stored(letter)).await;
     }
     cluster.handle(NODES[0]).campaign().await;
     cluster

@@ -5,9 +5,7 @@ use std::time::Duration;
 use base::NodeId;
 use raft::eraftpb::{Message, MessageType};
 
-use crate::support::{Cluster, SHARD, initial};
-
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+use crate::support::{Cluster, NODES, SHARD};
 
 /// Waits for an election, and checks that its winner keeps leading and serves reads.
 async fn lasting_leader(cluster: &Cluster) -> NodeId {
@@ -25,10 +23,7 @@ async fn a_leader_is_elected_and_replaced_over_long_round_trips() {
     for round_trip_ms in [120, 280, 500, 900] {
         let mut cluster = Cluster::new(u64::MAX);
         cluster.set_round_trip(Duration::from_millis(round_trip_ms));
-        for node in NODES {
-            cluster.start(node).await;
-        }
-        cluster.create(&NODES, &initial()).await;
+        cluster.start_group(&NODES).await;
         let first = lasting_leader(&cluster).await;
         cluster.crash(first);
         cluster.nodes().for_each(|(_, node)| node.host.peer_lost(first));
@@ -41,10 +36,7 @@ async fn a_distant_group_quiesces_again_after_a_pre_vote() {
     for round_trip_ms in [120, 500, 700, 900] {
         let mut cluster = Cluster::new(u64::MAX);
         cluster.set_round_trip(Duration::from_millis(round_trip_ms));
-        for node in NODES {
-            cluster.start(node).await;
-        }
-        cluster.create(&NODES, &initial()).await;
+        cluster.start_group(&NODES).await;
         let leader = lasting_leader(&cluster).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
         let follower = NODES.into_iter().find(|node| *node != leader).expect("there are three");

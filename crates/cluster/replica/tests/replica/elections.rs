@@ -5,9 +5,8 @@ use std::time::Duration;
 use base::NodeId;
 use raft::eraftpb::{Message, MessageType};
 
-use crate::support::{Cluster, KvCommand, SHARD, initial};
+use crate::support::{Cluster, KvCommand, NODES, SHARD};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const LEADER: NodeId = NodeId(1);
 const FOLLOWERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 const FIRST_TERM: u64 = 2;
@@ -18,10 +17,7 @@ async fn the_two_voters_that_are_left_do_not_split_their_votes() {
         for delay_ms in 0..8 {
             let mut cluster = Cluster::new(u64::MAX);
             cluster.set_round_trip(Duration::from_millis(4));
-            for node in NODES {
-                cluster.start(node).await;
-            }
-            cluster.create(&NODES, &initial()).await;
+            cluster.start_group(&NODES).await;
             cluster.crash(NodeId(3));
             cluster.handle(first).campaign().await;
             tokio::time::sleep(Duration::from_millis(delay_ms)).await;
@@ -38,10 +34,7 @@ async fn the_two_voters_that_are_left_do_not_split_their_votes() {
 
 async fn quiesced_group() -> Cluster {
     let mut cluster = Cluster::new(u64::MAX);
-    for node in NODES {
-        cluster.start(node).await;
-    }
-    cluster.create(&NODES, &initial()).await;
+    cluster.start_group(&NODES).await;
     cluster.handle(LEADER).campaign().await;
     assert_quiesces_in_the_first_term(&cluster).await;
     cluster

@@ -127,10 +127,7 @@ fn lost_proposals_do_not_block_a_later_term_of_the_same_leader() {
     runtime.expect("a runtime").block_on(async {
         let nodes = [NodeId(1), NodeId(2), NodeId(3)];
         let mut cluster: Cluster = Cluster::new(u64::MAX);
-        for node in nodes {
-            cluster.start(node).await;
-        }
-        cluster.create(&nodes, &initial()).await;
+        cluster.start_group(&nodes).await;
         let pass = |ms: u64| tokio::time::sleep(Duration::from_millis(ms));
         pass(900).await;
         let leader = || {

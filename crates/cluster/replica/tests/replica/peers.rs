@@ -11,9 +11,8 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use replica::entry::EntryBuilder;
 use storage::KvBatch;
 
-use crate::support::{Cluster, KvCommand, SHARD, initial};
+use crate::support::{Cluster, KvCommand, NODES, SHARD};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const HUGE: u64 = i64::MAX as u64;
 
 /// The data of an entry that sets a key.
@@ -119,10 +118,7 @@ fn message() -> impl Strategy<Value = Message> {
 /// Starts a shard with a voter on each node, and writes to it.
 async fn started() -> Cluster {
     let mut cluster = Cluster::new(4);
-    for node in NODES {
-        cluster.start(node).await;
-    }
-    cluster.create(&NODES, &initial()).await;
+    cluster.start_group(&NODES).await;
     for value in 0..6 {
         write(&cluster, &value.to_string()).await;
     }

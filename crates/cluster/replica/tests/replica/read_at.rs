@@ -7,24 +7,14 @@ use base::{NodeId, Timestamp};
 use bytes::Bytes;
 use storage::{Direction, KeyRange, KvBatch, KvOp, View};
 
-use crate::support::{Cluster, KvCommand, initial};
+use crate::support::{Cluster, KvCommand, NODES, run};
 
 type Contents = BTreeMap<Bytes, Bytes>;
-
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-
-fn run<R>(test: impl Future<Output = R>) -> R {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("a runtime").block_on(test)
-}
 
 /// Three nodes with a replica each. The first one leads.
 async fn start() -> Cluster {
     let mut cluster = Cluster::new(u64::MAX);
-    for node in NODES {
-        cluster.start(node).await;
-    }
-    cluster.create(&NODES, &initial()).await;
+    cluster.start_group(&NODES).await;
     cluster.handle(NODES[0]).campaign().await;
     cluster.handle(NODES[0]).read().await.expect("it leads");
     cluster

@@ -28,6 +28,14 @@ async fn write(cluster: &Cluster, entries: u64) {
     settle().await;
 }
 
+/// Installs a snapshot on the learner, and lets the leader handle the answer.
+async fn deliver(cluster: &Cluster, offer: SnapshotOffer) {
+    let acknowledgement = cluster.install(LEADER, LEARNER, &offer).await;
+    cluster.node(LEADER).host.receive(LEARNER, SHARD, acknowledgement);
+    drop(offer);
+    settle().await;
+}
+
 /// A group with a compacted log, and the snapshot that it offers to its new learner.
 async fn group_with_offer() -> (Cluster, SnapshotOffer) {
     let mut cluster = Cluster::new(LOG_ENTRIES);
@@ -77,10 +85,7 @@ async fn a_snapshot_becomes_urgent_while_the_log_still_has_the_entries_after_it(
     assert!(offer.is_urgent());
 
     write(&cluster, 5 * LOG_ENTRIES).await;
-    let acknowledgement = cluster.install(LEADER, LEARNER, &offer).await;
-    cluster.node(LEADER).host.receive(LEARNER, SHARD, acknowledgement);
-    drop(offer);
-    settle().await;
+    deliver(&cluster, offer).await;
     assert_eq!(cluster.keep_snapshots().len(), 0);
 }
 
@@ -91,10 +96,7 @@ async fn a_receiver_that_writers_have_outrun_may_lag_twice_as_far() {
     while let Some(offer) = offers.pop().filter(|_| attempts < 5) {
         attempts += 1;
         write(&cluster, 20 * LOG_ENTRIES).await;
-        let acknowledgement = cluster.install(LEADER, LEARNER, &offer).await;
-        cluster.node(LEADER).host.receive(LEARNER, SHARD, acknowledgement);
-        drop(offer);
-        settle().await;
+        deliver(&cluster, offer).await;
         offers = cluster.keep_snapshots();
     }
     assert_eq!(attempts, 3, "the log keeps 8, 16 and 32 times its usual entries");
@@ -206,10 +208,7 @@ async fn a_withdrawn_snapshot_is_not_kept() {
 async fn a_repair_is_urgent_while_its_group_has_no_majority_without_it() {
     let (mut cluster, nodes) = (Cluster::new(LOG_ENTRIES), [1, 2, 3].map(NodeId));
     let [_, behind, other] = nodes;
-    for node in nodes {
-        cluster.start(node).await;
-    }
-    cluster.create(&nodes, &initial()).await;
+    cluster.start_group(&nodes).await;
     cluster.handle(LEADER).campaign().await;
     settle().await;
     cluster.stop(behind).await;

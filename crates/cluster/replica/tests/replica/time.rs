@@ -4,16 +4,11 @@ use std::time::Duration;
 
 use base::NodeId;
 
-use crate::support::{Cluster, KvCommand, initial};
+use crate::support::{Cluster, KvCommand, initial, run};
 
 const MINUTE_MS: i64 = 60_000;
 /// Far enough from the Unix epoch.
 const NOW_MS: i64 = 1_700_000_000_000;
-
-fn run<R>(test: impl Future<Output = R>) -> R {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("a runtime").block_on(test)
-}
 
 /// Sends the same command each time. Returns whether the replica recognised it as a retry.
 async fn increment_once(cluster: &Cluster, node: NodeId) -> bool {

@@ -10,7 +10,7 @@ use replica::{MemberChange, Membership, WitnessStatus};
 use storage::{Direction, KeyRange, Purpose};
 use tokio::time::Instant;
 
-use crate::support::{Cluster, SHARD, initial, machine_command};
+use crate::support::{Cluster, SHARD, initial, machine_command, pass};
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: NodeId = NodeId(2);
@@ -19,10 +19,6 @@ const SPARE: NodeId = NodeId(4);
 const SECOND_COPY: ReplicaId = ReplicaId(20);
 const WITNESS: ReplicaId = ReplicaId(30);
 const NEW: ReplicaId = ReplicaId(41);
-
-async fn pass(ms: u64) {
-    tokio::time::sleep(Duration::from_millis(ms)).await;
-}
 
 /// Long enough for two flushes, and for the group to quiesce.
 async fn settle() {
@@ -95,11 +91,6 @@ async fn change(cluster: &Cluster, changes: &[MemberChange]) -> Result<(), Code>
     changed.map(drop).map_err(|error| error.code)
 }
 
-async fn restart(cluster: &mut Cluster, node: NodeId) {
-    cluster.crash(node);
-    cluster.start(node).await;
-}
-
 fn witness(cluster: &Cluster, node: NodeId) -> WitnessStatus {
     cluster.node(node).host.witness(SHARD).expect("there is one")
 }
@@ -131,7 +122,7 @@ async fn a_witness_gets_few_messages_and_keeps_nothing_at_rest() {
     assert!(count_events(&cluster, SECOND, "logging") >= 400);
     assert!(count_events(&cluster, THIRD, "logging") < 20);
     assert_eq!(cluster.node(THIRD).log_length(WITNESS), 0);
-    restart(&mut cluster, THIRD).await;
+    cluster.restart(THIRD).await;
     assert_eq!(witness(&cluster, THIRD).last_index, cluster.handle(FIRST).commit_index());
     assert_has_no_data(&cluster, THIRD);
 }
@@ -219,7 +210,7 @@ async fn the_log_outlasts_a_release_and_a_restart_also_for_a_copy_that_has_misse
         cluster.nodes().for_each(|(_, node)| node.host.release_logs("a test"));
         settle().await;
         let before = cluster.node(THIRD).host.witness_log();
-        restart(&mut cluster, THIRD).await;
+        cluster.restart(THIRD).await;
         settle().await;
         let after = cluster.node(THIRD).host.witness_log();
         // Sizes are estimates within a segment of 256 KiB.
@@ -336,7 +327,7 @@ async fn nobody_gets_a_vote_that_would_leave_a_gap() {
     pass(1_000).await;
     assert_eq!(change(&cluster, &[Promote(NEW), Remove(WITNESS)]).await, Ok(()));
     settle().await;
-    restart(&mut cluster, THIRD).await;
+    cluster.restart(THIRD).await;
     assert_has_no_data(&cluster, THIRD);
     assert_eq!(fail_over(&mut cluster, SECOND).await.0, 10);
 }
@@ -377,7 +368,7 @@ async fn an_absent_witness_begins_where_a_copy_has_failed_during_its_promotion()
         cluster.node(FIRST).host.release_logs("a test");
         settle().await;
         if restarts {
-            restart(&mut cluster, FIRST).await;
+            cluster.restart(FIRST).await;
         }
         cluster.start(SPARE).await;
         cluster.node(SPARE).host.expect_witness(SHARD, NEW);
@@ -432,7 +423,7 @@ async fn a_copy_is_built_beside_the_witness_that_keeps_the_majority() {
     let mut cluster = group().await;
     cluster.crash(SECOND);
     assert_eq!(change(&cluster, &[AddLearner(NEW, THIRD)]).await, Ok(()));
-    restart(&mut cluster, THIRD).await;
+    cluster.restart(THIRD).await;
     repeat(&cluster, "incr n", 10).await;
     pass(1_000).await;
     assert_eq!(standing(&cluster, THIRD).replica, WITNESS);

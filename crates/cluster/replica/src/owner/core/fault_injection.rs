@@ -20,7 +20,7 @@ use crate::shared::nanos;
 /// The whole election timeout of a voter.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 
-impl<M: StateMachine> Core<M> {
+impl Core {
     /// A leader answers reads from its election on, although it may not know yet what is committed.
     pub(crate) fn serve_early(&self) {
         if self.group.leads() && self.has_bug(Bug::ReadBeforeFirstCommit) || self.serves_for_witness() {
@@ -58,7 +58,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// The view that a snapshot is made of.
-    pub(crate) fn snapshot_view(&self, view: Arc<dyn View>) -> Arc<dyn View> {
+    pub(crate) fn snapshot_view<M: StateMachine>(&self, view: Arc<dyn View>) -> Arc<dyn View> {
         match self.has_bug(Bug::SnapshotWithoutRetryRecords) {
             true => Arc::new(WithoutRetryRecords { view, is_retry_record: M::is_retry_record }),
             false => view,

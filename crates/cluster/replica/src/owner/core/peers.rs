@@ -7,7 +7,6 @@ use base::{NodeId, ReplicaId};
 use raft::eraftpb::Message;
 
 use super::Core;
-use crate::machine::StateMachine;
 use crate::shared::nanos;
 
 /// Senders remembered that are not in this replica's membership, at most.
@@ -46,7 +45,7 @@ impl Peers {
     }
 }
 
-impl<M: StateMachine> Core<M> {
+impl Core {
     /// Notes that a replica on the node `from` has sent a message. Returns whether it is a member.
     pub(crate) fn note_sender(&mut self, sender: ReplicaId, from: NodeId) -> bool {
         let is_member = self.members().nodes.contains_key(&sender);

@@ -14,8 +14,7 @@ use base::{LogIndex, ReplicaId};
 use raft::eraftpb::{Message, MessageType};
 
 use super::Core;
-use crate::group::is_awaited;
-use crate::machine::StateMachine;
+use crate::group::{is_awaited, response_to};
 use crate::trace::Event;
 
 /// The context of the heartbeat that tells the followers, and of the response of a follower that is awake. Part of the protocol between nodes.
@@ -40,7 +39,7 @@ impl Quiescence {
     }
 }
 
-impl<M: StateMachine> Core<M> {
+impl Core {
     /// Wakes the replica if it is quiesced.
     pub(crate) fn end_quiescence(&mut self) {
         if std::mem::take(&mut self.quiescence.is_quiesced) {
@@ -62,13 +61,10 @@ impl<M: StateMachine> Core<M> {
             return None;
         }
         Some(Message {
-            msg_type: MessageType::MsgHeartbeatResponse,
-            from: message.to,
-            to: message.from,
             term,
             commit: self.group.commit().get(),
             context: QUIESCE_CONTEXT.into(),
-            ..Message::default()
+            ..response_to(message, MessageType::MsgHeartbeatResponse)
         })
     }
 

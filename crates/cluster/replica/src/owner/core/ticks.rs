@@ -11,7 +11,6 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::Core;
 use crate::group::{HEARTBEAT_TICKS, TICK_MS, TICK_SLACK_MS};
-use crate::machine::StateMachine;
 
 /// After a late tick, the ticks return to the common moments in steps of this many milliseconds. Each step makes one
 /// tick longer.
@@ -67,13 +66,12 @@ impl TickCounts {
     }
 }
 
-impl<M: StateMachine> Core<M> {
+impl Core {
     /// Gives the group the node's tick of this number. Returns whether it sends heartbeats, or `None` if the tick does not count.
     pub(crate) fn tick(&mut self, number: u64) -> Option<bool> {
         if std::mem::take(&mut self.ticks.skips_next) {
             return None;
         }
-
         if self.ticks.now.is_multiple_of(ROUND_TRIP_TICKS) {
             let round_trips = self.members().voters.iter().map(|voter| self.round_trip(*voter));
             self.ticks.round_trip = round_trips.max().unwrap_or_default();
@@ -87,7 +85,7 @@ impl<M: StateMachine> Core<M> {
         if !self.ticks.now.is_multiple_of(self.ticks.election_factor()) {
             self.group.postpone_election();
         }
-        let sends_heartbeats = self.group.tick(self.context.options.entropy.as_ref());
+        let sends_heartbeats = self.group.tick();
         // The heartbeats of all groups leave in the same ticks of the node, so that they share frames.
         self.ticks.skips_next = sends_heartbeats && !number.is_multiple_of(HEARTBEAT_TICKS);
         self.ticks.now += 1;

@@ -64,7 +64,7 @@ impl Admission {
     }
 
     /// Counts as stalled what was proposed before the previous look and is not committed yet.
-    pub(crate) fn tick(&mut self, core: &Core<impl StateMachine>) {
+    pub(crate) fn tick(&mut self, core: &Core) {
         if core.ticks.now().is_multiple_of(OVERDUE_TICKS) {
             let (commit, due) =
                 (core.group.commit(), std::mem::replace(&mut self.due, core.group.last_index()));
@@ -74,7 +74,7 @@ impl Admission {
         }
     }
 
-    pub(super) fn has_room(&self, core: &Core<impl StateMachine>) -> bool {
+    pub(super) fn has_room(&self, core: &Core) -> bool {
         !is_budgeted(core) || self.share.has_room()
     }
 
@@ -85,7 +85,7 @@ impl Admission {
     }
 
     #[cold]
-    fn wait_for_room(&mut self, core: &Core<impl StateMachine>) {
+    fn wait_for_room(&mut self, core: &Core) {
         if !std::mem::replace(&mut self.lacked_room, true) {
             count(&core.context.metrics.throttled, 1);
         }
@@ -108,7 +108,7 @@ impl<M: StateMachine> Leader<M> {
     /// Evaluates the waiting commands if this replica may, and has room or is first in the queue. Returns whether it did.
     pub(crate) fn evaluate_if_admitted(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         commands: &mut Queue<Request<M>>,
         deferred: &mut Deferred<M>,
     ) -> storage::Result<bool> {
@@ -131,7 +131,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Whether this leader waits for the store to apply entries, or lets others wait for that.
-    pub(crate) fn awaits_applied(&self, core: &Core<M>) -> bool {
+    pub(crate) fn awaits_applied(&self, core: &Core) -> bool {
         !self.may_evaluate(core) || self.admission.share.is_wanted()
     }
 }

@@ -16,7 +16,7 @@ impl<M: StateMachine> Leader<M> {
     /// Fails unless this replica may propose a change that was chosen for the membership `from`.
     pub(super) fn check_change(
         &self,
-        core: &Core<M>,
+        core: &Core,
         from: &Membership,
         changes: &[MemberChange],
     ) -> base::Result<()> {
@@ -41,7 +41,7 @@ impl<M: StateMachine> Leader<M> {
     /// Proposes a checked change. The answer is the index of its entry, once that is committed.
     pub(super) fn propose_change(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         changes: &[MemberChange],
         answer: Answer<LogIndex>,
     ) {
@@ -58,7 +58,7 @@ impl<M: StateMachine> Leader<M> {
 
 /// Whether a change gives a vote to a replica without any state. It could neither vote nor ask for a snapshot while
 /// nobody leads.
-fn promotes_empty(core: &Core<impl StateMachine>, change: &MemberChange) -> bool {
+fn promotes_empty(core: &Core, change: &MemberChange) -> bool {
     match *change {
         MemberChange::Promote(replica) => {
             let is_empty = core.group.matched(replica).is_none_or(|index| index.get() == 0);

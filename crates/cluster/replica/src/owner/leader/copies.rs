@@ -21,7 +21,7 @@ pub(crate) struct AwaitingCopies {
 }
 
 impl<M: StateMachine> Leader<M> {
-    pub(crate) fn await_copies(&mut self, core: &Core<M>, copies: usize, answer: Answer<()>) {
+    pub(crate) fn await_copies(&mut self, core: &Core, copies: usize, answer: Answer<()>) {
         // A new leader learns with its own first entry what earlier leaders have committed.
         let index = core.group.commit().max(self.evaluates_from);
         self.awaiting_copies.push(AwaitingCopies { index, copies, answer });
@@ -29,7 +29,7 @@ impl<M: StateMachine> Leader<M> {
 
     /// Answers the requests that have their copies, and forgets those that nobody waits for. Called in each turn.
     #[inline]
-    pub(crate) fn answer_copied(&mut self, core: &Core<M>) {
+    pub(crate) fn answer_copied(&mut self, core: &Core) {
         if self.awaiting_copies.is_empty() {
             return;
         }
@@ -44,7 +44,6 @@ impl<M: StateMachine> Leader<M> {
                 && matched.iter().filter(|matched| **matched >= waiting.index).count() >= waiting.copies
         };
         self.awaiting_copies.retain(|waiting| !waiting.answer.is_closed());
-
         for AwaitingCopies { index, copies, answer } in self.awaiting_copies.extract_if(.., is_due) {
             if copies > 1 {
                 core.shared.on_two_copies.raise(index.get());

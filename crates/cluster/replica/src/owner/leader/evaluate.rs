@@ -51,7 +51,7 @@ struct Draft<R> {
 }
 
 impl<R> Draft<R> {
-    fn begin<M: StateMachine<Reply = R>>(core: &Core<M>) -> Draft<R> {
+    fn begin<M: StateMachine<Reply = R>>(core: &Core) -> Draft<R> {
         let (activity, clock) = (&core.context.activity, core.clock());
         if core.is_catalog() && !core.has_bug(Bug::CatalogChangedWhileClosed) {
             clock.keep_catalog_promises();
@@ -68,7 +68,7 @@ impl<R> Draft<R> {
         Draft { time, entry, is_light: true, commands: 0, answers: Vec::new(), awaiting_proof: Vec::new() }
     }
 
-    fn context(&self, core: &Core<impl StateMachine>) -> EvaluateContext {
+    fn context(&self, core: &Core) -> EvaluateContext {
         let clock = core.clock();
         let time = core.entry_time(self.time);
         EvaluateContext {
@@ -84,13 +84,13 @@ impl<R> Draft<R> {
 
 impl<M: StateMachine> Leader<M> {
     /// Whether this replica is a copy, and has applied the first entry of its term.
-    pub(crate) fn may_evaluate(&self, core: &Core<M>) -> bool {
+    pub(crate) fn may_evaluate(&self, core: &Core) -> bool {
         !M::IS_WITNESS && self.has_begun_at(core.applied) && !self.admission.is_throttled()
     }
 
     pub(super) fn evaluate_commands(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         waiting: &mut Vec<Request<M>>,
         deferred: &mut Deferred<M>,
     ) -> storage::Result<()> {
@@ -98,7 +98,7 @@ impl<M: StateMachine> Leader<M> {
         let view = core.context.options.store.view(core.shared.name)?;
         self.begin_evaluating(core, view.as_ref())?;
         let has_lease = core.holds_lease();
-        let mut draft = Draft::begin(core);
+        let mut draft = Draft::begin::<M>(core);
         let mut requests = std::mem::take(waiting).into_iter();
         while self.machine.is_some() && !self.admission.is_throttled() {
             let Some(mut request) = requests.next() else { break };
@@ -165,8 +165,8 @@ impl<M: StateMachine> Leader<M> {
             let ends_entry =
                 || self.machine.as_ref().is_some_and(M::ends_entry) && !core.has_bug(Bug::CommitSharesEntry);
             if draft.entry.len_bytes() >= ENTRY_BYTES_WANTED || ends_entry() {
-                self.propose(core, draft, has_lease)?;
-                draft = Draft::begin(core);
+                self.propose(core, draft, has_lease);
+                draft = Draft::begin::<M>(core);
                 if !self.admission.has_room(core) {
                     break;
                 }
@@ -176,11 +176,12 @@ impl<M: StateMachine> Leader<M> {
         if self.admission.is_throttled() {
             count(&core.context.metrics.throttled, 1);
         }
-        self.propose(core, draft, has_lease)
+        self.propose(core, draft, has_lease);
+        Ok(())
     }
 
     /// Loads the state machine, unless it was loaded before in this term.
-    fn begin_evaluating(&mut self, core: &Core<M>, view: &dyn View) -> storage::Result<()> {
+    fn begin_evaluating(&mut self, core: &Core, view: &dyn View) -> storage::Result<()> {
         if self.machine.is_some() {
             return Ok(());
         }
@@ -193,7 +194,7 @@ impl<M: StateMachine> Leader<M> {
 
     fn evaluate(
         &mut self,
-        core: &Core<M>,
+        core: &Core,
         cx: &EvaluateContext,
         view: &dyn View,
         draft: &Draft<M::Reply>,
@@ -217,12 +218,7 @@ impl<M: StateMachine> Leader<M> {
 
     /// Proposes what was evaluated, with or without a lease. If that changes nothing, the answers wait for the entries
     /// before.
-    fn propose(
-        &mut self,
-        core: &mut Core<M>,
-        draft: Draft<M::Reply>,
-        has_lease: bool,
-    ) -> storage::Result<()> {
+    fn propose(&mut self, core: &mut Core, draft: Draft<M::Reply>, has_lease: bool) {
         let Draft { time: timestamp, mut entry, commands, is_light, mut answers, awaiting_proof } = draft;
         let mut shared_changes = KvBatch::default();
         if let Some(machine) = &mut self.machine {
@@ -236,7 +232,7 @@ impl<M: StateMachine> Leader<M> {
             let index = core.group.last_index();
             self.answer_after(core, AwaitingCommit { index, is_light, answers }, has_lease);
             self.answer_after_proof(core, awaiting_proof);
-            return Ok(());
+            return;
         }
         self.wake(core);
         let expanded_bytes = entry.len_bytes();
@@ -251,7 +247,7 @@ impl<M: StateMachine> Leader<M> {
         let Some(index) = data.and_then(|data| core.group.propose(data)) else {
             answers.extend(awaiting_proof);
             self.drop_proposal(core, answers);
-            return Ok(());
+            return;
         };
         core.trace(|| Event::Proposed { index, commands, bytes, timestamp });
         self.admission.note_proposed(index, timestamp, expanded_bytes);
@@ -264,11 +260,10 @@ impl<M: StateMachine> Leader<M> {
         count(&metrics.bytes_proposed, bytes);
         self.answer_after(core, AwaitingCommit { index, is_light, answers }, has_lease);
         self.answer_after_proof(core, awaiting_proof);
-        Ok(())
     }
 
     /// Proposes nothing for these answers, for example because leadership is being transferred.
-    fn drop_proposal(&mut self, core: &Core<M>, answers: Answers<M::Reply>) {
+    fn drop_proposal(&mut self, core: &Core, answers: Answers<M::Reply>) {
         let error = Error::new(Code::NOT_WRITABLE_PRIMARY, "the primary of this shard is changing");
         refuse(answers.into_iter().map(|(answer, _)| answer), &error);
         // Evaluation begins again from the store once all entries are applied.
@@ -279,7 +274,7 @@ impl<M: StateMachine> Leader<M> {
 
     /// Answers once the entry at `index` is committed. If it is already, the answers still need the lease that this
     /// replica had when it evaluated them. The lease may have ended since: no other replica led at that time.
-    fn answer_after(&mut self, core: &Core<M>, waiting: AwaitingCommit<M::Reply>, had_lease: bool) {
+    fn answer_after(&mut self, core: &Core, waiting: AwaitingCommit<M::Reply>, had_lease: bool) {
         if waiting.answers.is_empty() {
             return;
         }
@@ -296,7 +291,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Answers what waits for entries up to `commit`.
-    pub(super) fn answer_committed(&mut self, core: &Core<M>, commit: LogIndex) {
+    pub(super) fn answer_committed(&mut self, core: &Core, commit: LogIndex) {
         while let Some(waiting) = self.awaiting_commit.pop_front_if(|waiting| waiting.index <= commit) {
             answer_all(core, waiting.index, waiting.answers);
         }

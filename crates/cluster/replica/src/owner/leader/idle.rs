@@ -16,7 +16,7 @@ const BRIEF_WAKE_TICKS: u64 = 12;
 
 impl<M: StateMachine> Leader<M> {
     /// Wakes the replica if it is quiesced, and keeps it awake for a while.
-    pub(crate) fn wake(&mut self, core: &mut Core<M>) {
+    pub(crate) fn wake(&mut self, core: &mut Core) {
         core.end_quiescence();
         self.idle_ticks = 0;
     }
@@ -24,7 +24,7 @@ impl<M: StateMachine> Leader<M> {
     /// Wakes the replica for a message. After a pre-vote, or the response of a follower that is awake, it quiesces again soon. Its
     /// heartbeats wake the followers, whose responses would wake it once more if they came too late. So it waits for a round trip to the
     /// sender, which may be a distant learner.
-    pub(crate) fn wake_on_message(&mut self, core: &mut Core<M>, message: &Message) {
+    pub(crate) fn wake_on_message(&mut self, core: &mut Core, message: &Message) {
         let idle_ticks = if core.quiescence.is_set() { IDLE_TICKS_MAX } else { self.idle_ticks };
         self.wake(core);
         if let MessageType::MsgRequestPreVote | MessageType::MsgHeartbeatResponse = message.get_msg_type() {
@@ -34,12 +34,12 @@ impl<M: StateMachine> Leader<M> {
         }
     }
 
-    pub(crate) fn count_idle_tick(&mut self, core: &Core<M>) {
+    pub(crate) fn count_idle_tick(&mut self, core: &Core) {
         self.idle_ticks += u64::from(!core.is_alone());
     }
 
     /// Whether the group was idle for long enough to be quiesced. The count of idle ticks then begins again.
-    pub(crate) fn ends_idling(&mut self, core: &Core<M>) -> bool {
+    pub(crate) fn ends_idling(&mut self, core: &Core) -> bool {
         let has_all =
             |member: &ReplicaId| *member == core.own() || core.group.matched(*member) == Some(core.applied);
         let is_idle = self.idle_ticks >= IDLE_TICKS_MAX

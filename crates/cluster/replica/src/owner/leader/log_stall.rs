@@ -2,7 +2,6 @@
 //! entries. So it transfers its leadership.
 
 use crate::group::TICK_MS;
-use crate::machine::StateMachine;
 use crate::owner::core::Core;
 
 /// A write is stalled after this many times the usual ticks. The least is longer than a healthy disk takes, and about as long as an election.
@@ -22,7 +21,7 @@ pub(crate) struct LogStall {
 
 impl LogStall {
     /// Whether the leader should transfer its leadership now. Called in each tick.
-    pub(crate) fn demands_transfer(&mut self, core: &Core<impl StateMachine>) -> bool {
+    pub(crate) fn demands_transfer(&mut self, core: &Core) -> bool {
         let ticks = self.tick(core.group.durable_number(), core.group.is_idle());
         let is_due = ticks > 0 && ticks.is_multiple_of(self.ticks_max()) && core.has_successors();
         if is_due {

@@ -53,7 +53,7 @@ impl Closing {
     ///   One voter of the catalog need not either, such as a distant witness node. It needs a vote that is given after the lease, and
     ///   the other voters keep their promises before they vote.
     /// - A majority hears of the time in a round of heartbeats. Each next leader needs a vote of that majority.
-    pub(crate) fn new(core: &Core<impl StateMachine>, time: Timestamp, promised: &[NodeId]) -> Closing {
+    pub(crate) fn new(core: &Core, time: Timestamp, promised: &[NodeId]) -> Closing {
         let clock = core.clock();
         let membership = core.members();
         let is_changing = core.group.has_pending_change() || !membership.voters_outgoing.is_empty();
@@ -76,7 +76,7 @@ impl Closing {
 
 impl<M: StateMachine> Leader<M> {
     /// Extends the lease, and answers what waited for a proof.
-    pub(crate) fn note_proofs(&mut self, core: &Core<M>, output: &GroupOutput) {
+    pub(crate) fn note_proofs(&mut self, core: &Core, output: &GroupOutput) {
         let term = self.term;
         for &(_, sent) in output.proofs.iter().filter(|(proved, _)| *proved == term) {
             if core.group.is_sole_voter() {
@@ -96,7 +96,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Answers commands that wrote nothing once this replica has proved that it led when they were evaluated.
-    pub(super) fn answer_after_proof(&mut self, core: &mut Core<M>, answers: Answers<M::Reply>) {
+    pub(super) fn answer_after_proof(&mut self, core: &mut Core, answers: Answers<M::Reply>) {
         if answers.is_empty() {
             return;
         }
@@ -108,7 +108,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Answers once the shard is closed.
-    pub(crate) fn close(&mut self, core: &mut Core<M>, closing: Closing, answer: Answer<Closed>) {
+    pub(crate) fn close(&mut self, core: &mut Core, closing: Closing, answer: Answer<Closed>) {
         self.wake(core);
         let Closing { time, since, reached } = closing;
         // The reader does not wait for entries that it will not see.
@@ -122,7 +122,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Answers requests to close the shard once they have their proof, and everything before it is committed.
-    fn answer_closed(&mut self, core: &Core<M>) {
+    fn answer_closed(&mut self, core: &Core) {
         if self.awaiting_close.is_empty() {
             return;
         }
@@ -136,7 +136,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Answers commands whose proof has come, if everything that they have read is committed.
-    pub(super) fn answer_proved(&mut self, core: &Core<M>) {
+    pub(super) fn answer_proved(&mut self, core: &Core) {
         self.answer_closed(core);
         if self.awaiting_proof.is_empty() {
             return;
@@ -152,6 +152,6 @@ impl<M: StateMachine> Leader<M> {
 
 /// The time before which this replica is known to have led, in nanoseconds. A sole voter needs no proof. Neither does it get one,
 /// not even for a round that began while it had other voters.
-fn proved_ns(core: &Core<impl StateMachine>) -> u64 {
+fn proved_ns(core: &Core) -> u64 {
     if core.group.is_sole_voter() { u64::MAX } else { core.shared.proved_ns.get() }
 }

@@ -13,6 +13,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::Leader;
 use crate::bugs::Bug;
+use crate::group::response_to;
 use crate::machine::StateMachine;
 use crate::owner::core::Core;
 use crate::owner::send;
@@ -48,7 +49,7 @@ pub(crate) fn is_receipt(message: &Message) -> bool {
 }
 
 impl<M: StateMachine> Leader<M> {
-    pub(crate) fn note_receipt(&mut self, core: &Core<M>, receipt: &Message) {
+    pub(crate) fn note_receipt(&mut self, core: &Core, receipt: &Message) {
         let sender = ReplicaId(receipt.from);
         if core.members().nodes.contains_key(&sender) && self.term.get() == receipt.term {
             let received = self.receipts.received.entry(sender).or_insert(LogIndex(0));
@@ -58,7 +59,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Answers what needs no fsync and has reached a majority.
-    pub(crate) fn answer_received(&mut self, core: &Core<M>) {
+    pub(crate) fn answer_received(&mut self, core: &Core) {
         let (commit, own) = (core.shared.commit.index(), core.own());
         if self.receipts.light.is_empty() {
             return;
@@ -91,20 +92,16 @@ impl<M: StateMachine> Leader<M> {
 }
 
 /// Confirms an append that wants a receipt, if this replica takes its entries in this turn.
-pub(crate) fn send_receipt(core: &Core<impl StateMachine>, to: NodeId, append: &Message) {
+pub(crate) fn send_receipt(core: &Core, to: NodeId, append: &Message) {
     if append.context == RECEIPT
         && append.term == core.group.term().get()
         && core.group.takes_entries(append)
         && let Some(last) = append.entries.last()
     {
         let receipt = Message {
-            msg_type: MessageType::MsgAppendResponse,
-            from: append.to,
-            to: append.from,
-            term: append.term,
             index: last.index,
             context: append.context.clone(),
-            ..Message::default()
+            ..response_to(append, MessageType::MsgAppendResponse)
         };
         core.context.transport_to(to).send(to, core.shard(), vec![receipt], Urgency::Now);
     }

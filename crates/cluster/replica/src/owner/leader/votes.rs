@@ -42,7 +42,7 @@ impl<M: StateMachine> Leader<M> {
     /// Begins a change that was chosen for the membership `from`. The answer is the index of its entry, once that is committed.
     pub(crate) fn change_membership(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         sending: &Sending,
         from: Arc<Membership>,
         mut changes: Vec<MemberChange>,
@@ -70,7 +70,7 @@ impl<M: StateMachine> Leader<M> {
 
     /// Takes the waiting change if its copies have caught up, or if they take too long. Called in each turn.
     #[inline]
-    pub(crate) fn take_due_change(&mut self, core: &Core<M>) -> Option<WaitingChange> {
+    pub(crate) fn take_due_change(&mut self, core: &Core) -> Option<WaitingChange> {
         self.waiting_change
             .take_if(|waiting| waiting.is_level(core) || core.ticks.now() >= waiting.until_tick)
     }
@@ -78,7 +78,7 @@ impl<M: StateMachine> Leader<M> {
 
 impl WaitingChange {
     /// Proposes the change if its copies have caught up and this replica still leads. Otherwise refuses it.
-    pub(crate) fn finish<M: StateMachine>(self, core: &mut Core<M>, leader: Option<&mut Leader<M>>) {
+    pub(crate) fn finish<M: StateMachine>(self, core: &mut Core, leader: Option<&mut Leader<M>>) {
         let Some(leader) = leader else { return send(self.answer, Err(not_primary())) };
         match leader.check_change(core, &self.from, &self.changes) {
             Ok(()) if self.is_level(core) => leader.propose_change(core, &self.changes, self.answer),
@@ -87,7 +87,7 @@ impl WaitingChange {
         }
     }
 
-    fn is_level(&self, core: &Core<impl StateMachine>) -> bool {
+    fn is_level(&self, core: &Core) -> bool {
         let last = core.group.last_index();
         core.group.commit() == last && self.copies.iter().all(|copy| core.group.matched(*copy) == Some(last))
     }
@@ -95,7 +95,7 @@ impl WaitingChange {
 
 /// The copies that a change lets vote beside a witness for the first time. Fails with the reason if it breaks a rule for witnesses.
 fn copies_to_await(
-    core: &Core<impl StateMachine>,
+    core: &Core,
     sending: &Sending,
     changes: &[MemberChange],
 ) -> Result<Vec<ReplicaId>, &'static str> {

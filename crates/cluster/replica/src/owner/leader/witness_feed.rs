@@ -60,11 +60,7 @@ impl Feed {
     }
 
     /// Raises the floor as far as the copies allow, and returns it. A copy may be `inferred` to have entries.
-    pub(crate) fn advance_floor<M: StateMachine>(
-        &mut self,
-        core: &Core<M>,
-        inferred: Option<(ReplicaId, LogIndex)>,
-    ) -> LogIndex {
+    pub(crate) fn advance_floor(&mut self, core: &Core, inferred: Option<(ReplicaId, LogIndex)>) -> LogIndex {
         let (membership, commit) = (core.members(), core.group.commit());
         let has = |copy| match inferred {
             Some((known, index)) if known == copy => matched(core, copy).max(index),
@@ -74,10 +70,9 @@ impl Feed {
             true => commit,
             false => membership.voting_copies().map(has).fold(commit, LogIndex::min),
         };
-
         // The library takes every entry for a change until a new leader has applied it. A witness hands over before that.
         if !core.group.has_pending_change()
-            || M::IS_WITNESS && core.shared.commit.index() == core.group.last_index()
+            || core.shared.is_witness && core.shared.commit.index() == core.group.last_index()
         {
             self.floor = self.floor.max(floor);
         }
@@ -85,7 +80,7 @@ impl Feed {
     }
 
     /// Takes from a response whether its sender is a witness with a full log.
-    pub(crate) fn note_full_log(&mut self, core: &Core<impl StateMachine>, message: &Message) {
+    pub(crate) fn note_full_log(&mut self, core: &Core, message: &Message) {
         let sender = ReplicaId(message.from);
         if core.members().is_witness(sender) && has_report(message) {
             match message.log_term {
@@ -103,7 +98,7 @@ impl Feed {
 
     /// Suspends the batches if the witness has overtaken a late copy, and says so. Lateness alone is no reason: in a saturated cluster
     /// all members are late, and batches matter most.
-    fn note_overtaken_copy(&mut self, core: &Core<impl StateMachine>) -> bool {
+    fn note_overtaken_copy(&mut self, core: &Core) -> bool {
         let is_overtaken = other_copy_lacks(core, self.ticked[0].min(core.group.commit()));
         if is_overtaken {
             self.eager_until = core.ticks.now() + EAGER_TICKS;
@@ -113,7 +108,7 @@ impl Feed {
 
     /// Sends the held entries if commits need them, or if they fill a batch.
     #[inline]
-    pub(crate) fn send_if_due(&mut self, core: &mut Core<impl StateMachine>, catch_ups: &CatchUps) {
+    pub(crate) fn send_if_due(&mut self, core: &mut Core, catch_ups: &CatchUps) {
         let Some((witness, sent)) = self.held else { return };
         if self.note_overtaken_copy(core) {
             self.send_held(core, catch_ups, None);
@@ -123,12 +118,7 @@ impl Feed {
     }
 
     /// Sends the held entries. Holds the later ones of the witness `next`, if it has been sent all so far.
-    pub(crate) fn send_held(
-        &mut self,
-        core: &mut Core<impl StateMachine>,
-        catch_ups: &CatchUps,
-        next: Option<ReplicaId>,
-    ) {
+    pub(crate) fn send_held(&mut self, core: &mut Core, catch_ups: &CatchUps, next: Option<ReplicaId>) {
         let released = self.held.take();
         if let Some((witness, _)) = released {
             core.group.release_entries(witness);
@@ -143,12 +133,7 @@ impl Feed {
 
 impl<M: StateMachine> Leader<M> {
     /// Called in each tick.
-    pub(crate) fn watch_witnesses(
-        &mut self,
-        core: &mut Core<M>,
-        catch_ups: &CatchUps,
-        sends_heartbeats: bool,
-    ) {
+    pub(crate) fn watch_witnesses(&mut self, core: &mut Core, catch_ups: &CatchUps, sends_heartbeats: bool) {
         let membership = core.members();
         if M::IS_WITNESS || membership.witnesses.is_empty() {
             return;
@@ -176,13 +161,13 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// A change of the membership is committed. The next tick decides anew about the witnesses.
-    pub(crate) fn note_change(&mut self, core: &mut Core<M>, catch_ups: &CatchUps) {
+    pub(crate) fn note_change(&mut self, core: &mut Core, catch_ups: &CatchUps) {
         self.feed.send_held(core, catch_ups, None);
         self.publish_awaited(core, None);
     }
 
     /// Publishes the copy for which writes are refused.
-    pub(super) fn publish_awaited(&mut self, core: &mut Core<M>, copy: Option<ReplicaId>) {
+    pub(super) fn publish_awaited(&mut self, core: &mut Core, copy: Option<ReplicaId>) {
         let before = core.shared.awaited_copy.swap(copy.map_or(0, ReplicaId::get), Ordering::Relaxed);
         let Some(replica) = copy else { return };
         if before == 0 {
@@ -193,16 +178,15 @@ impl<M: StateMachine> Leader<M> {
     }
 }
 
-fn other_copy_lacks(core: &Core<impl StateMachine>, index: LogIndex) -> bool {
+fn other_copy_lacks(core: &Core, index: LogIndex) -> bool {
     let own = core.own();
     core.members().voting_copies().any(|copy| copy != own && matched(core, copy) < index)
 }
 
 /// The voting witness, if the copies are a majority without it, and about as near.
-fn unneeded_witness(core: &Core<impl StateMachine>) -> Option<ReplicaId> {
+fn unneeded_witness(core: &Core) -> Option<ReplicaId> {
     let membership = core.members();
     let witness = membership.voters.iter().copied().find(|voter| membership.is_witness(*voter))?;
-
     let near = 2 * core.round_trip(witness) + FARTHER_MIN;
     let is_prompt =
         |copy: &ReplicaId| *copy == core.own() || core.could_succeed(*copy) && core.round_trip(*copy) <= near;
@@ -210,6 +194,6 @@ fn unneeded_witness(core: &Core<impl StateMachine>) -> Option<ReplicaId> {
     (!membership.is_joint() && 2 * prompt > membership.voters.len()).then_some(witness)
 }
 
-fn matched(core: &Core<impl StateMachine>, member: ReplicaId) -> LogIndex {
+fn matched(core: &Core, member: ReplicaId) -> LogIndex {
     core.group.matched(member).unwrap_or(LogIndex(0))
 }

@@ -15,7 +15,6 @@ use base::{LogIndex, ReplicaId};
 use raft::eraftpb::Message;
 
 use super::writes::write_state;
-use crate::machine::StateMachine;
 use crate::metrics::count;
 use crate::owner::core::Core;
 use crate::owner::replication::Replication;
@@ -73,19 +72,14 @@ impl Keeping {
     }
 
     /// Adds to a heartbeat for a copy what the group needs.
-    pub(crate) fn announce_need(
-        &mut self,
-        core: &Core<impl StateMachine>,
-        replication: &Replication,
-        heartbeat: &mut Message,
-    ) {
+    pub(crate) fn announce_need(&mut self, core: &Core, replication: &Replication, heartbeat: &mut Message) {
         self.find_need(core, replication);
         let Need { after, except } = self.found;
         (heartbeat.index, heartbeat.reject_hint) = (after.get(), except.map_or(0, ReplicaId::get));
     }
 
     /// Takes from a heartbeat of the leader what the group needs.
-    pub(crate) fn note_need(&mut self, core: &Core<impl StateMachine>, heartbeat: &Message) {
+    pub(crate) fn note_need(&mut self, core: &Core, heartbeat: &Message) {
         let after = LogIndex(if heartbeat.index == 0 { heartbeat.commit } else { heartbeat.index });
         let except = (heartbeat.reject_hint != 0).then_some(ReplicaId(heartbeat.reject_hint));
         self.inherit(Need { after: after.min(core.group.last_index()), except });
@@ -97,7 +91,7 @@ impl Keeping {
     }
 
     /// Removes entries that are no longer needed, if there are enough of them.
-    pub(crate) fn compact(&mut self, core: &mut Core<impl StateMachine>, replication: &mut Replication) {
+    pub(crate) fn compact(&mut self, core: &mut Core, replication: &mut Replication) {
         if core.keeps_change() {
             return;
         }
@@ -123,12 +117,7 @@ impl Keeping {
         }
     }
 
-    pub(crate) fn compact_to(
-        &mut self,
-        core: &mut Core<impl StateMachine>,
-        replication: &Replication,
-        end: LogIndex,
-    ) {
+    pub(crate) fn compact_to(&mut self, core: &mut Core, replication: &Replication, end: LogIndex) {
         let is_outrun = |member| self.position_of(core, replication, member).is_some_and(|index| index < end);
         if core.group.leads() && core.responding().any(is_outrun) {
             self.behind_factor = self.behind_factor.saturating_mul(2);
@@ -146,7 +135,7 @@ impl Keeping {
     /// Decides which of the entries up to `stored` stay for other replicas, and publishes that. Returns the index before them.
     fn keep_up_to(
         &mut self,
-        core: &Core<impl StateMachine>,
+        core: &Core,
         replication: &mut Replication,
         stored: LogIndex,
     ) -> Option<LogIndex> {
@@ -171,19 +160,14 @@ impl Keeping {
         None
     }
 
-    fn is_near_release(
-        &self,
-        core: &Core<impl StateMachine>,
-        replication: &Replication,
-        kept: KeptLog,
-    ) -> bool {
+    fn is_near_release(&self, core: &Core, replication: &Replication, kept: KeptLog) -> bool {
         self.reason_to_release(core, replication, kept.after, kept.amount.times(HURRY_FACTOR)).is_some()
             || core.context.kept().times(HURRY_FACTOR).exceeds(core.context.kept_max())
     }
 
     fn reason_to_release(
         &self,
-        core: &Core<impl StateMachine>,
+        core: &Core,
         replication: &Replication,
         after: LogIndex,
         amount: LogAmount,
@@ -204,7 +188,7 @@ impl Keeping {
     }
 
     /// The index after which other replicas need this log.
-    fn find_need(&mut self, core: &Core<impl StateMachine>, replication: &Replication) -> Option<LogIndex> {
+    fn find_need(&mut self, core: &Core, replication: &Replication) -> Option<LogIndex> {
         if !core.group.leads() {
             return Some(self.inherited.after).filter(|after| *after >= core.shared.released.index());
         }
@@ -221,12 +205,7 @@ impl Keeping {
     }
 
     /// On a leader, the last entry that a member has, or will have after its snapshot. `None` if the log lacks the next one.
-    fn position_of(
-        &self,
-        core: &Core<impl StateMachine>,
-        replication: &Replication,
-        member: ReplicaId,
-    ) -> Option<LogIndex> {
+    fn position_of(&self, core: &Core, replication: &Replication, member: ReplicaId) -> Option<LogIndex> {
         let (matched, inherited) = (core.group.matched(member)?, self.inherited);
         let assumed = (matched == LogIndex(0) && inherited.except != Some(member)).then_some(inherited.after);
         let mut known = [Some(matched), replication.sending.index(member), assumed].into_iter().flatten();
@@ -234,12 +213,7 @@ impl Keeping {
     }
 
     /// The position of a member for which entries are kept.
-    fn has_up_to(
-        &self,
-        core: &Core<impl StateMachine>,
-        replication: &Replication,
-        member: ReplicaId,
-    ) -> Option<LogIndex> {
+    fn has_up_to(&self, core: &Core, replication: &Replication, member: ReplicaId) -> Option<LogIndex> {
         let index = self
             .position_of(core, replication, member)
             .filter(|index| !core.skips_entries(member, *index))?;
@@ -250,7 +224,7 @@ impl Keeping {
         (index >= core.shared.released.index() || is_close()).then_some(index)
     }
 
-    fn tolerates(&self, core: &Core<impl StateMachine>, lag: LogAmount) -> bool {
+    fn tolerates(&self, core: &Core, lag: LogAmount) -> bool {
         let is_within = |factor| !lag.reaches(usual_log(core).times(factor));
         is_within(BEHIND_FACTOR)
             || is_within(self.behind_factor)
@@ -258,6 +232,6 @@ impl Keeping {
     }
 }
 
-fn usual_log(core: &Core<impl StateMachine>) -> LogAmount {
+fn usual_log(core: &Core) -> LogAmount {
     core.context.options.compaction.usual_log()
 }

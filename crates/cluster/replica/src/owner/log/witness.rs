@@ -58,14 +58,14 @@ impl Retained {
     }
 
     /// The floor that this replica finds as a leader. Zero if it does not lead.
-    pub(crate) fn advance_floor<M: StateMachine>(&self, core: &Core<M>, role: &mut Role<M>) -> LogIndex {
+    pub(crate) fn advance_floor<M: StateMachine>(&self, core: &Core, role: &mut Role<M>) -> LogIndex {
         role.leader_mut().map_or(LogIndex(0), |leader| leader.feed.advance_floor(core, self.inferred))
     }
 
     /// Removes the entries up to the floor, however few they are, and publishes what stays.
     pub(crate) fn compact_to_floor<M: StateMachine>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         role: &mut Role<M>,
         keeping: &mut Keeping,
         replication: &Replication,
@@ -97,7 +97,7 @@ impl Retained {
     /// Takes from a message the floor, and whether a copy lacks entries of this witness.
     pub(crate) fn note_lagging_copy<M: StateMachine>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         role: &Role<M>,
         message: &Message,
     ) {
@@ -111,7 +111,7 @@ impl Retained {
             {
                 self.is_ahead = core.group.is_ahead_of(message);
                 if self.is_ahead {
-                    core.group.campaign_if_free(core.context.options.entropy.as_ref());
+                    core.group.campaign_if_free();
                 }
             }
             MessageType::MsgAppendResponse if message.reject => {
@@ -123,7 +123,7 @@ impl Retained {
 
     /// If one of two copies lacks an entry that an earlier leader has committed, the other copy has it. Without this, the whole log
     /// would be kept for the failed leader that has written it.
-    fn infer_from_rejection<M: StateMachine>(&mut self, core: &Core<M>, role: &Role<M>, rejection: &Message) {
+    fn infer_from_rejection<M: StateMachine>(&mut self, core: &Core, role: &Role<M>, rejection: &Message) {
         let (membership, commit) = (core.members(), core.group.commit());
         // Until this leader commits, the commit index is older than the rejection, and the membership is that at this index.
         let is_inherited = role
@@ -143,16 +143,16 @@ impl Retained {
 
     /// Lets a witness campaign early and often while a copy cannot get its vote. Such a copy has often just returned, and misses or
     /// ignores the first requests. Called in each tick.
-    pub(crate) fn campaign_if_ahead(&self, core: &mut Core<impl StateMachine>) {
+    pub(crate) fn campaign_if_ahead(&self, core: &mut Core) {
         if self.is_ahead && core.ticks.now().is_multiple_of(CAMPAIGN_TICKS) {
-            core.group.campaign_if_free(core.context.options.entropy.as_ref());
+            core.group.campaign_if_free();
         }
     }
 }
 
 /// Adds to a witness's response whether the logs of its node's witnesses are full.
-pub(crate) fn report_full_log<M: StateMachine>(core: &Core<M>, message: &mut Message) {
-    if M::IS_WITNESS && has_report(message) {
+pub(crate) fn report_full_log(core: &Core, message: &mut Message) {
+    if core.shared.is_witness && has_report(message) {
         message.log_term = core.context.witness_log().is_full().into();
     }
 }

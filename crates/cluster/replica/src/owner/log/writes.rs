@@ -10,7 +10,6 @@ use storage::{LogBatch, ReplicaLogState, ReplicaWrites};
 
 use crate::bugs::Bug;
 use crate::group::Logging;
-use crate::machine::StateMachine;
 use crate::metrics::count;
 use crate::owner::core::Core;
 use crate::trace::Event;
@@ -26,7 +25,7 @@ pub(crate) struct LogWrites {
 
 impl LogWrites {
     /// Writes entries, term and vote, and the commit index if `with_commit`.
-    pub(crate) fn log(&mut self, core: &Core<impl StateMachine>, logging: Logging, with_commit: bool) {
+    pub(crate) fn log(&mut self, core: &Core, logging: Logging, with_commit: bool) {
         let Logging { number, runs, vote } = logging;
         let first = runs.first().and_then(|run| run.first()).map(|entry| entry.index);
         let last = runs.last().and_then(|run| run.last()).map(|entry| entry.index);
@@ -48,7 +47,7 @@ impl LogWrites {
     }
 
     /// The wrong state that a log write contains while a bug is injected.
-    fn damaged_state(&mut self, core: &Core<impl StateMachine>, vote: bool) -> Option<ReplicaLogState> {
+    fn damaged_state(&mut self, core: &Core, vote: bool) -> Option<ReplicaLogState> {
         if core.has_bug(Bug::VoteWithoutPersisting) {
             return None;
         }
@@ -64,14 +63,14 @@ impl LogWrites {
 }
 
 /// Writes the state with the commit index, and removes the entries up to `compact_to`. This becomes durable before whatever is written next.
-pub(crate) fn write_state(core: &Core<impl StateMachine>, compact_to: Option<LogIndex>) {
+pub(crate) fn write_state(core: &Core, compact_to: Option<LogIndex>) {
     let writes = ReplicaWrites { state: Some(log_state(core)), compact_to, ..ReplicaWrites::default() };
     submit(core, vec![(core.own(), writes)], None);
 }
 
 /// Publishes the catalog's last index, and then keeps the node's promises. So whoever is promised a read time either hears of
 /// these entries, or their commit has effects only after that time (`docs/decisions/026-snapshot-reads.md`).
-pub(crate) fn announce_catalog_entries(core: &Core<impl StateMachine>, logging: &Logging) {
+pub(crate) fn announce_catalog_entries(core: &Core, logging: &Logging) {
     if !core.is_catalog() {
         return;
     }
@@ -88,11 +87,11 @@ pub(crate) fn announce_catalog_entries(core: &Core<impl StateMachine>, logging: 
 }
 
 /// Submits writes. If they have a number, the group learns of it when they are durable.
-fn submit<M: StateMachine>(core: &Core<M>, replicas: Vec<(ReplicaId, ReplicaWrites)>, number: Option<u64>) {
+fn submit(core: &Core, replicas: Vec<(ReplicaId, ReplicaWrites)>, number: Option<u64>) {
     count(&core.context.metrics.log_batches, 1);
     let (context, shared) = (core.context.clone(), core.shared.clone());
     let mut witnessed_bytes = 0;
-    if M::IS_WITNESS {
+    if shared.is_witness {
         let entries = replicas.iter().flat_map(|(_, writes)| &writes.entries);
         witnessed_bytes = entries.map(|entry| entry.data.len() as u64).sum();
         context.witnessed.unlogged_bytes.fetch_add(witnessed_bytes, Ordering::Relaxed);
@@ -100,7 +99,7 @@ fn submit<M: StateMachine>(core: &Core<M>, replicas: Vec<(ReplicaId, ReplicaWrit
     let done = Box::new(move |result| match (result, number) {
         (Ok(()), Some(number)) => {
             context.trace(shared.name.replica, || Event::Logged { number });
-            if M::IS_WITNESS {
+            if shared.is_witness {
                 context.witnessed.unlogged_bytes.fetch_sub(witnessed_bytes, Ordering::Relaxed);
             }
             shared.logged.raise(number);
@@ -115,7 +114,7 @@ fn submit<M: StateMachine>(core: &Core<M>, replicas: Vec<(ReplicaId, ReplicaWrit
     core.context.options.log_writer.submit(LogBatch { replicas, node: Vec::new() }, done);
 }
 
-fn log_state(core: &Core<impl StateMachine>) -> ReplicaLogState {
+fn log_state(core: &Core) -> ReplicaLogState {
     let (truncated_index, truncated_term) = core.group.log().truncated();
     ReplicaLogState {
         shard: core.shard(),

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use raft::eraftpb::Message;
 
 use super::space::has_report;
-use crate::machine::StateMachine;
 use crate::owner::core::Core;
 
 /// The report of a follower that takes no entries from the leader's disk.
@@ -19,17 +18,17 @@ pub(crate) const NO_ENTRIES: u64 = 2;
 const IDLE_BACKLOG_FACTOR: u64 = 4;
 
 /// Whether this replica asks its leader to send no entries.
-pub(crate) fn refuses_entries(core: &Core<impl StateMachine>) -> bool {
+pub(crate) fn refuses_entries(core: &Core) -> bool {
     is_budgeted(core) && core.context.backlog.is_full()
 }
 
 /// Whether the node has no memory for a message. The leader sends dropped entries again.
-pub(crate) fn drops_entries(core: &Core<impl StateMachine>, message: &Message) -> bool {
+pub(crate) fn drops_entries(core: &Core, message: &Message) -> bool {
     !message.entries.is_empty() && is_budgeted(core) && core.context.backlog.overflows()
 }
 
 /// Adds to a response whether this replica's node must apply entries before it gets more.
-pub(crate) fn report_backlog(core: &Core<impl StateMachine>, message: &mut Message) {
+pub(crate) fn report_backlog(core: &Core, message: &mut Message) {
     if !is_budgeted(core) || !has_report(message) {
         return;
     }
@@ -43,6 +42,6 @@ pub(crate) fn report_backlog(core: &Core<impl StateMachine>, message: &mut Messa
     }
 }
 
-pub(crate) fn is_budgeted<M: StateMachine>(core: &Core<M>) -> bool {
-    !M::IS_WITNESS && !core.is_catalog()
+pub(crate) fn is_budgeted(core: &Core) -> bool {
+    !core.shared.is_witness && !core.is_catalog()
 }

@@ -19,7 +19,6 @@ use super::backlog::{NO_ENTRIES, NO_OLD_ENTRIES};
 use super::space::has_report;
 use crate::group::log_store::read_entries;
 use crate::group::{HEARTBEAT_TICKS, INITIAL_INDEX};
-use crate::machine::StateMachine;
 use crate::membership::Membership;
 use crate::owner::core::Core;
 use crate::trace::Event;
@@ -67,7 +66,7 @@ struct Batch {
 
 impl CatchUps {
     /// Takes the report of a member's response.
-    pub(crate) fn note_backlog(&mut self, core: &mut Core<impl StateMachine>, message: &Message) {
+    pub(crate) fn note_backlog(&mut self, core: &mut Core, message: &Message) {
         if !has_report(message) {
             return;
         }
@@ -91,7 +90,7 @@ impl CatchUps {
     /// Sends the batches that were read, and begins to read the next ones.
     pub(crate) fn send_batches(
         &mut self,
-        core: &mut Core<impl StateMachine>,
+        core: &mut Core,
         held: Option<(ReplicaId, LogIndex)>,
     ) -> storage::Result<()> {
         if !core.group.log_mut().take_missed() && self.running.is_empty() {
@@ -118,7 +117,7 @@ impl CatchUps {
     /// `held` is a witness whose entries are held, with the last one that it was sent.
     pub(crate) fn evict_applied(
         &self,
-        core: &mut Core<impl StateMachine>,
+        core: &mut Core,
         held: Option<(ReplicaId, LogIndex)>,
         applied: LogIndex,
     ) {
@@ -132,12 +131,7 @@ impl CatchUps {
         core.group.log_mut().evict(end);
     }
 
-    fn send_batch(
-        &self,
-        core: &mut Core<impl StateMachine>,
-        to: ReplicaId,
-        catch_up: &mut CatchUp,
-    ) -> storage::Result<()> {
+    fn send_batch(&self, core: &mut Core, to: ReplicaId, catch_up: &mut CatchUp) -> storage::Result<()> {
         let Some(Ok(Batch { first, entries, permit })) =
             catch_up.reading.as_mut().map(oneshot::Receiver::try_recv)
         else {
@@ -159,7 +153,7 @@ impl CatchUps {
 
 impl CatchUp {
     /// Returns whether the follower is still catching up.
-    fn advance(&mut self, core: &mut Core<impl StateMachine>, to: ReplicaId) -> bool {
+    fn advance(&mut self, core: &mut Core, to: ReplicaId) -> bool {
         let progress = core.group.progress(to).filter(|progress| progress.state != ProgressState::Snapshot);
         let (Some(progress), Some(&node)) = (progress, core.members().nodes.get(&to)) else {
             return false;
@@ -190,17 +184,12 @@ impl CatchUp {
 }
 
 /// The next entry for a follower, if it is in the log and not in memory.
-fn next_on_disk(core: &Core<impl StateMachine>, follower: ReplicaId) -> Option<LogIndex> {
+fn next_on_disk(core: &Core, follower: ReplicaId) -> Option<LogIndex> {
     let (next, log) = (LogIndex(core.group.progress(follower)?.next_idx), core.group.log());
     (log.truncated().0 < next && next <= log.evicted()).then_some(next)
 }
 
-fn read_batch<M: StateMachine>(
-    core: &Core<M>,
-    node: NodeId,
-    first: LogIndex,
-    bytes_max: usize,
-) -> oneshot::Receiver<Batch> {
+fn read_batch(core: &Core, node: NodeId, first: LogIndex, bytes_max: usize) -> oneshot::Receiver<Batch> {
     let (context, shared) = (core.context.clone(), core.shared.clone());
     let entries_max = context.options.compaction.entries_max.clamp(1, BATCH_ENTRIES_MAX);
     let end = core.group.log().evicted().next().min(LogIndex(first.get() + entries_max));
@@ -211,7 +200,7 @@ fn read_batch<M: StateMachine>(
     let (tell, told) = oneshot::channel();
     core.context.options.spawner.spawn(Box::pin(async move {
         let permit = window.acquire_many_owned(batches).await.expect("a window is never closed");
-        let _turn = if M::IS_WITNESS { context.witness_reads.acquire().await.ok() } else { None };
+        let _turn = if shared.is_witness { context.witness_reads.acquire().await.ok() } else { None };
         if tell.is_closed() {
             return;
         }
@@ -232,7 +221,7 @@ pub(crate) struct MissingVoters(BTreeMap<ReplicaId, u64>);
 impl MissingVoters {
     /// Whether a snapshot waits, because its receiver may have been absent since the group began. It then creates its replica itself, and
     /// the whole log was kept for it. A small group is not worth the wait.
-    pub(crate) fn awaits_founder(&mut self, core: &mut Core<impl StateMachine>, to: ReplicaId) -> bool {
+    pub(crate) fn awaits_founder(&mut self, core: &mut Core, to: ReplicaId) -> bool {
         let (log, now) = (core.log_sizes.between(INITIAL_INDEX, core.applied), core.ticks.now());
         let awaits = core.group.log().truncated().0 == INITIAL_INDEX
             && (log.bytes > BATCH_BYTES as u64 || log.reaches(core.context.options.compaction.usual_log()))

@@ -17,7 +17,6 @@ use raft::eraftpb::{Message, MessageType};
 
 use crate::bugs::Bug;
 use crate::group::begins_election;
-use crate::machine::StateMachine;
 use crate::owner::core::Core;
 use crate::shared::{READ_LEASE_MAX, ReadLease};
 
@@ -74,11 +73,7 @@ impl Grants {
     }
 
     /// The replica on a node, if it may get a lease.
-    pub(crate) fn holder_on(
-        &mut self,
-        core: &mut Core<impl StateMachine>,
-        node: NodeId,
-    ) -> Option<ReplicaId> {
+    pub(crate) fn holder_on(&mut self, core: &mut Core, node: NodeId) -> Option<ReplicaId> {
         self.release_acknowledgements(core);
         let members = core.members();
         let holder = *members.voters.iter().find(|voter| members.nodes.get(voter) == Some(&node))?;
@@ -96,12 +91,7 @@ impl Grants {
     }
 
     /// Grants or renews the lease of such a replica. It is not renewed after more entries than `entries_max`.
-    pub(crate) fn grant(
-        &mut self,
-        core: &Core<impl StateMachine>,
-        holder: ReplicaId,
-        entries_max: u64,
-    ) -> Option<ReadLease> {
+    pub(crate) fn grant(&mut self, core: &Core, holder: ReplicaId, entries_max: u64) -> Option<ReadLease> {
         let (now, last) = (core.clock().monotonic(), core.group.last_index());
         let Grants { running, paused_until, .. } = self;
         paused_until.retain(|_, until| now < *until);
@@ -120,9 +110,9 @@ impl Grants {
     }
 
     /// Passes a peer's message to the group, as far as the leases allow it.
-    pub(crate) fn step_within_leases(&mut self, core: &mut Core<impl StateMachine>, message: Message) {
+    pub(crate) fn step_within_leases(&mut self, core: &mut Core, message: Message) {
         if self.running.is_empty() {
-            return core.step(message);
+            return core.group.step(message);
         }
         let acknowledges = is_acknowledgement(&message) && message.term == core.group.term().get();
         if acknowledges && !core.has_bug(Bug::CommitWithoutLeaseHolder) {
@@ -134,37 +124,37 @@ impl Grants {
             }
             self.release_acknowledgements(core);
         } else if !begins_election(&message) || core.has_bug(Bug::TransferDuringReadLease) {
-            core.step(message);
+            core.group.step(message);
         }
     }
 
     /// Tells the group of the delayed acknowledgements, up to the entry that all holders have.
-    fn release_acknowledgements(&mut self, core: &mut Core<impl StateMachine>) {
+    fn release_acknowledgements(&mut self, core: &mut Core) {
         self.advance(core.clock().monotonic());
         let commit_max = self.commit_max();
         self.delayed.retain(|_, message| {
             let part = Message { index: message.index.min(commit_max), ..message.clone() };
-            core.step(part);
+            core.group.step(part);
             message.index > commit_max
         });
     }
 
     /// Called before messages leave. The group may have committed entries that are not durable here yet.
-    pub(crate) fn publish_announced(&self, core: &Core<impl StateMachine>) {
+    pub(crate) fn publish_announced(&self, core: &Core) {
         if !self.running.is_empty() && !core.has_bug(Bug::LeaderBehindLeaseHolder) {
             core.shared.announced.raise(core.group.commit().get());
         }
     }
 
     /// Whether a transfer of leadership has to wait for leases. It then begins with the tick after their end.
-    pub(crate) fn postpones_transfer(&mut self, core: &Core<impl StateMachine>, to: ReplicaId) -> bool {
+    pub(crate) fn postpones_transfer(&mut self, core: &Core, to: ReplicaId) -> bool {
         let waits = !self.running.is_empty() && !core.has_bug(Bug::TransferDuringReadLease);
         self.successor = waits.then_some(to);
         waits
     }
 
     /// Returns the successor of a postponed transfer, to try it again.
-    pub(crate) fn tick(&mut self, core: &mut Core<impl StateMachine>) -> Option<ReplicaId> {
+    pub(crate) fn tick(&mut self, core: &mut Core) -> Option<ReplicaId> {
         if !self.running.is_empty() {
             self.release_acknowledgements(core);
         }
@@ -173,7 +163,7 @@ impl Grants {
 }
 
 /// Called before a message of a follower leaves.
-pub(crate) fn publish_acknowledged(core: &Core<impl StateMachine>, message: &Message) {
+pub(crate) fn publish_acknowledged(core: &Core, message: &Message) {
     if is_acknowledgement(message) && !core.has_bug(Bug::LeasedReadBeforeApply) {
         core.shared.read_lease.acknowledged.raise(message.index);
     }

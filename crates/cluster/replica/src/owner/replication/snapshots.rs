@@ -76,15 +76,15 @@ impl Sending {
     }
 
     /// A witness asks for its first snapshot.
-    pub(crate) fn note_unborn<M: StateMachine>(&mut self, core: &mut Core<M>, witness: ReplicaId) {
-        if !M::IS_WITNESS && core.members().is_witness(witness) {
+    pub(crate) fn note_unborn(&mut self, core: &mut Core, witness: ReplicaId) {
+        if !core.shared.is_witness && core.members().is_witness(witness) {
             self.unborn_witness = Some(witness);
             core.group.log_mut().add_behind(witness);
         }
     }
 
     /// Tells the attempts what has changed. Returns the receivers of those that have ended.
-    pub(crate) fn update(&mut self, core: &Core<impl StateMachine>) -> Vec<ReplicaId> {
+    pub(crate) fn update(&mut self, core: &Core) -> Vec<ReplicaId> {
         let priorities: Vec<_> = self.sent.keys().map(|to| self.snapshot_priority(core, *to)).collect();
         for ((to, sent), priority) in self.sent.iter_mut().zip(priorities) {
             if !core.members().nodes.contains_key(to) {
@@ -107,7 +107,7 @@ impl Sending {
         self.sent.retain(|to, _| !ended.contains(to));
     }
 
-    fn snapshot_priority(&self, core: &Core<impl StateMachine>, to: ReplicaId) -> Priority {
+    fn snapshot_priority(&self, core: &Core, to: ReplicaId) -> Priority {
         let membership = core.members();
         let is_lost = |voter: &ReplicaId| {
             *voter == to
@@ -133,7 +133,7 @@ impl Sending {
     /// Offers a snapshot to a replica that is behind, at most one at a time. `missing` is that of the leader.
     pub(crate) fn offer<M: StateMachine>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Core,
         space: &mut GroupSpace,
         missing: Option<&mut MissingVoters>,
         to: ReplicaId,
@@ -180,7 +180,7 @@ impl Sending {
             membership: membership.encode(),
         };
         core.trace(|| Event::Offers { to, index });
-        let view = core.snapshot_view(view);
+        let view = core.snapshot_view::<M>(view);
 
         let task = core.context.scheduler.begin(Kind::SnapshotSent, Some(core.shard()));
         let priority = self.snapshot_priority(core, to);
@@ -198,7 +198,7 @@ impl Sending {
 
 /// The last entry and the membership of a witness's snapshot, given those of this copy's store.
 fn start_of_witness(
-    core: &Core<impl StateMachine>,
+    core: &Core,
     applied: LogIndex,
     stored: Membership,
 ) -> storage::Result<(LogIndex, Membership)> {

@@ -17,7 +17,6 @@ use base::{LogIndex, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
 use storage::Purpose;
 
-use crate::machine::StateMachine;
 use crate::owner::core::Core;
 use crate::space::{decode_room, decode_stopped, encode_room, encode_stopped};
 
@@ -51,7 +50,7 @@ struct Report {
 
 impl GroupSpace {
     /// Takes the report of a response. A follower that has become full must not get what the response would release.
-    pub(crate) fn note_space(&mut self, core: &mut Core<impl StateMachine>, message: &Message) {
+    pub(crate) fn note_space(&mut self, core: &mut Core, message: &Message) {
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
         if !is_heartbeat && message.reject_hint == 0 || !has_report(message) || !self.follow_leadership(core)
         {
@@ -68,7 +67,7 @@ impl GroupSpace {
     }
 
     /// Whether a follower can take a snapshot, as far as it has said.
-    pub(crate) fn has_room_for_snapshot(&mut self, core: &Core<impl StateMachine>, to: ReplicaId) -> bool {
+    pub(crate) fn has_room_for_snapshot(&mut self, core: &Core, to: ReplicaId) -> bool {
         let (shard, bytes) = (core.shard(), core.stored_bytes());
         let room_bytes = self.reports.get(&to).map_or(u64::MAX, |report| report.room_bytes);
         if core.is_catalog() || bytes < room_bytes {
@@ -86,7 +85,7 @@ impl GroupSpace {
     }
 
     /// Pauses and resumes followers. Returns whether this replica leads.
-    pub(crate) fn tick(&mut self, core: &mut Core<impl StateMachine>) -> bool {
+    pub(crate) fn tick(&mut self, core: &mut Core) -> bool {
         if !self.follow_leadership(core) {
             return false;
         }
@@ -98,14 +97,14 @@ impl GroupSpace {
     }
 
     /// Publishes what the group must refuse, and returns whether there is anything.
-    pub(crate) fn publish_refusal(&self, core: &Core<impl StateMachine>) -> bool {
+    pub(crate) fn publish_refusal(&self, core: &Core) -> bool {
         let refused = Purpose::ALL.into_iter().take_while(|purpose| self.must_refuse(core, *purpose)).last();
         self.publish_space(core, refused);
         refused.is_some()
     }
 
     /// Forgets what was known in another term. Returns whether this replica leads.
-    fn follow_leadership(&mut self, core: &Core<impl StateMachine>) -> bool {
+    fn follow_leadership(&mut self, core: &Core) -> bool {
         let (term, now) = (core.group.leads().then(|| core.group.term()), core.ticks.now());
         if term != self.led.map(|(term, _)| term) {
             let led = term.map(|term| (term, now));
@@ -115,14 +114,14 @@ impl GroupSpace {
         term.is_some()
     }
 
-    fn publish_space(&self, core: &Core<impl StateMachine>, refused: Option<Purpose>) {
+    fn publish_space(&self, core: &Core, refused: Option<Purpose>) {
         core.shared.refused_purpose.store(encode_stopped(refused), Ordering::Relaxed);
         let waiting = self.without_room.first().or(self.paused.first());
         core.shared.waits_for_space.store(waiting.map_or(0, |replica| replica.get()), Ordering::Relaxed);
     }
 
     /// Whether no copy has room to lead such writes, or full disks leave no majority to store them.
-    fn must_refuse(&self, core: &Core<impl StateMachine>, purpose: Purpose) -> bool {
+    fn must_refuse(&self, core: &Core, purpose: Purpose) -> bool {
         let of_followers = if purpose == Purpose::Write { Purpose::Replication } else { purpose };
         let could_lead = |voter: ReplicaId| {
             !core.members().is_witness(voter) && self.stopped_on(core, voter) < Some(purpose)
@@ -130,17 +129,17 @@ impl GroupSpace {
         !self.present_voters(core).any(could_lead) || self.lacks_majority(core, of_followers)
     }
 
-    fn lacks_majority(&self, core: &Core<impl StateMachine>, purpose: Purpose) -> bool {
+    fn lacks_majority(&self, core: &Core, purpose: Purpose) -> bool {
         let with_room = self.voters_with_room(core, purpose);
         2 * with_room <= core.members().voters.len() && with_room < self.present_voters(core).count()
     }
 
-    fn voters_with_room(&self, core: &Core<impl StateMachine>, purpose: Purpose) -> usize {
+    fn voters_with_room(&self, core: &Core, purpose: Purpose) -> usize {
         self.present_voters(core).filter(|voter| self.stopped_on(core, *voter) < Some(purpose)).count()
     }
 
     /// This replica, and the voters that respond and do not wait for space for a snapshot.
-    fn present_voters(&self, core: &Core<impl StateMachine>) -> impl Iterator<Item = ReplicaId> {
+    fn present_voters(&self, core: &Core) -> impl Iterator<Item = ReplicaId> {
         let is_new = self.led.is_some_and(|(_, since)| core.ticks.now() < since + GRACE_TICKS);
         let own = core.own();
         let voters = core.members().voters.iter().copied();
@@ -150,14 +149,14 @@ impl GroupSpace {
         others.chain([own])
     }
 
-    fn stopped_on(&self, core: &Core<impl StateMachine>, replica: ReplicaId) -> Option<Purpose> {
+    fn stopped_on(&self, core: &Core, replica: ReplicaId) -> Option<Purpose> {
         match replica == core.own() {
             true => core.context.disk.stopped(),
             false => self.reports.get(&replica)?.stopped,
         }
     }
 
-    fn pause_full_followers(&mut self, core: &mut Core<impl StateMachine>) {
+    fn pause_full_followers(&mut self, core: &mut Core) {
         let reports = self.reports.iter();
         let paused: BTreeSet<_> = reports
             .filter(|(replica, report)| self.must_pause(core, **replica, report))
@@ -175,7 +174,7 @@ impl GroupSpace {
         self.paused = paused;
     }
 
-    fn must_pause(&self, core: &Core<impl StateMachine>, replica: ReplicaId, report: &Report) -> bool {
+    fn must_pause(&self, core: &Core, replica: ReplicaId, report: &Report) -> bool {
         if report.stopped < Some(Purpose::Replication) || core.is_catalog() {
             return false;
         }
@@ -192,7 +191,7 @@ impl GroupSpace {
     }
 
     /// The voter that should take over now, because its disk allows more.
-    pub(crate) fn choose_successor(&mut self, core: &Core<impl StateMachine>) -> Option<ReplicaId> {
+    pub(crate) fn choose_successor(&mut self, core: &Core) -> Option<ReplicaId> {
         let own = core.context.disk.stopped();
         if own.is_none() || core.ticks.now() < self.next_transfer {
             return None;
@@ -211,7 +210,7 @@ impl GroupSpace {
 }
 
 /// Adds this node's report to a response.
-pub(crate) fn report_space(core: &Core<impl StateMachine>, message: &mut Message) {
+pub(crate) fn report_space(core: &Core, message: &mut Message) {
     if has_report(message) {
         message.reject_hint = encode_stopped(core.context.disk.stopped()).into();
     }
@@ -221,13 +220,13 @@ pub(crate) fn report_space(core: &Core<impl StateMachine>, message: &mut Message
 }
 
 /// A snapshot that is much smaller than the replica frees space, like a delete. So a full follower learns of deletes.
-fn snapshot_room(core: &Core<impl StateMachine>) -> u64 {
+fn snapshot_room(core: &Core) -> u64 {
     let disk = &core.context.disk;
     let smaller = if disk.allows(Purpose::Write) { 0 } else { core.stored_bytes() / 4 * 3 };
     disk.room(Purpose::Replication).max(smaller.min(disk.room(Purpose::Delete)))
 }
 
-fn is_close(core: &Core<impl StateMachine>, index: LogIndex) -> bool {
+fn is_close(core: &Core, index: LogIndex) -> bool {
     index.get().saturating_add(LAG_ENTRIES_MAX) >= core.group.commit().get()
 }
 

@@ -12,9 +12,10 @@ use replica::{CompactionPolicy, HostOf, Membership, ReplicaHandle, Transport, Ur
 use storage::KvBatch;
 use storage::memory::MemoryDisk;
 
-use super::machine::KvMachine;
+use super::machine::{KvMachine, initial};
 use super::node::{NodeOptions, SHARD, TestNode};
 
+pub(crate) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const LATENCY: Duration = Duration::from_millis(1);
 
 /// Replica 10 n of the shard is on node n.
@@ -86,12 +87,25 @@ impl Cluster {
 
     /// Creates the shard with the state `initial` and a voter on each of the nodes.
     pub(crate) async fn create(&self, nodes: &[NodeId], initial: &KvBatch) {
-        let membership = Membership::of_voters(nodes.iter().map(|node| (Cluster::replica_on(*node), *node)));
         for node in nodes {
-            let host = &self.node(*node).host;
-            let replica = Cluster::replica_on(*node);
-            host.create_replica(SHARD, replica, &membership, initial.clone()).await.expect("created");
+            self.create_on(*node, nodes, initial.clone()).await;
         }
+    }
+
+    /// Creates one replica of a shard that has a voter on each of the nodes `voters`.
+    pub(crate) async fn create_on(&self, node: NodeId, voters: &[NodeId], initial: KvBatch) {
+        let membership = Membership::of_voters(voters.iter().map(|node| (Cluster::replica_on(*node), *node)));
+        let created =
+            self.node(node).host.create_replica(SHARD, Cluster::replica_on(node), &membership, initial);
+        created.await.expect("created");
+    }
+
+    /// Starts the nodes, and creates the shard with its usual first state on them.
+    pub(crate) async fn start_group(&mut self, nodes: &[NodeId]) {
+        for node in nodes {
+            self.start(*node).await;
+        }
+        self.create(nodes, &initial()).await;
     }
 
     /// A running node.
@@ -113,6 +127,12 @@ impl Cluster {
     pub(crate) fn crash(&mut self, node: NodeId) {
         self.network.hosts.lock().remove(&node);
         self.nodes.remove(&node).expect("its process runs").crash();
+    }
+
+    /// Crashes a node, and starts it again.
+    pub(crate) async fn restart(&mut self, node: NodeId) {
+        self.crash(node);
+        self.start(node).await;
     }
 
     /// Shuts a node down cleanly.
