@@ -9,7 +9,9 @@ use futures::future::join_all;
 use replica::{CompactionPolicy, HostOf, HostOptions, Membership, NoPeers, ThreadSpawner};
 use storage::memory::{MemoryDisk, MemoryLogWriter};
 
-use crate::support::{Cluster, KvCommand, KvMachine, NODE, NodeOptions, REPLICA, SHARD, TestNode, initial};
+use crate::support::{
+    Cluster, KvCommand, KvMachine, NODE, NODES, NodeOptions, REPLICA, SHARD, TestNode, initial, pass,
+};
 
 /// A stopped clock, and randomness that is always the same number.
 struct Constant;
@@ -121,80 +123,72 @@ fn run_on_threads(test: impl AsyncFnOnce(HostOf<KvMachine, KvMachine>)) {
 
 /// A new term must not count the proposals that were lost with an earlier one: they are never applied, so writes would
 /// wait for ever.
-#[test]
-fn lost_proposals_do_not_block_a_later_term_of_the_same_leader() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("a runtime").block_on(async {
-        let nodes = [NodeId(1), NodeId(2), NodeId(3)];
-        let mut cluster: Cluster = Cluster::new(u64::MAX);
-        cluster.start_group(&nodes).await;
-        let pass = |ms: u64| tokio::time::sleep(Duration::from_millis(ms));
-        pass(900).await;
-        let leader = || {
-            let leads = |node: &NodeId| cluster.node(*node).host.replicas().iter().any(|here| here.is_leader);
-            nodes.into_iter().find(leads).expect("one leads")
-        };
-        let first = leader();
-        for other in nodes.into_iter().filter(|other| *other != first) {
-            cluster.cut(first, other);
-            cluster.cut(other, first);
-        }
-        for number in 0..40 {
-            let handle = cluster.handle(first);
-            let set = KvCommand::Set(format!("lost-{number}"), "x".to_owned());
-            tokio::spawn(async move { handle.write(set).await });
-            cluster.node(first).settle().await;
-        }
-        pass(3_000).await;
-        cluster.heal();
-        pass(3_000).await;
-        let second = leader();
-        assert_ne!(second, first);
-        cluster.handle(second).transfer_to(Cluster::replica_on(first)).await;
-        pass(1_000).await;
-        assert_eq!(leader(), first);
-        let large = "x".repeat(5 * 1024 * 1024);
-        for number in 0..16 {
-            let handle = cluster.handle(first);
-            let written = handle.write(KvCommand::Set(format!("k{number}"), large.clone()));
-            let answer = tokio::time::timeout(Duration::from_secs(60), written).await;
-            answer.unwrap_or_else(|_| panic!("write {number} is never answered")).expect("written");
-        }
-    });
+#[tokio::test(start_paused = true)]
+async fn lost_proposals_do_not_block_a_later_term_of_the_same_leader() {
+    let mut cluster: Cluster = Cluster::new(u64::MAX);
+    cluster.start_group(&NODES).await;
+    pass(900).await;
+    let leader = || {
+        let leads = |node: &NodeId| cluster.node(*node).host.replicas().iter().any(|here| here.is_leader);
+        NODES.into_iter().find(leads).expect("one leads")
+    };
+    let first = leader();
+    for other in NODES.into_iter().filter(|other| *other != first) {
+        cluster.cut(first, other);
+        cluster.cut(other, first);
+    }
+    for number in 0..40 {
+        let handle = cluster.handle(first);
+        let set = KvCommand::Set(format!("lost-{number}"), "x".to_owned());
+        tokio::spawn(async move { handle.write(set).await });
+        cluster.node(first).settle().await;
+    }
+    pass(3_000).await;
+    cluster.heal();
+    pass(3_000).await;
+    let second = leader();
+    assert_ne!(second, first);
+    cluster.handle(second).transfer_to(Cluster::replica_on(first)).await;
+    pass(1_000).await;
+    assert_eq!(leader(), first);
+    let large = "x".repeat(5 * 1024 * 1024);
+    for number in 0..16 {
+        let handle = cluster.handle(first);
+        let written = handle.write(KvCommand::Set(format!("k{number}"), large.clone()));
+        let answer = tokio::time::timeout(Duration::from_secs(60), written).await;
+        answer.unwrap_or_else(|_| panic!("write {number} is never answered")).expect("written");
+    }
 }
 
-#[test]
-fn large_commands_get_separate_entries_and_wait_while_too_many_bytes_are_not_applied() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("a runtime").block_on(async {
-        let options = NodeOptions { manual: true, log_entries_max: u64::MAX };
-        let node = TestNode::start(&MemoryDisk::new(), options).await.expect("an empty disk");
-        node.create().await.expect("created");
-        node.settle().await;
-        node.fsync();
-        node.settle().await;
-        node.apply();
-        let large = "x".repeat(5 * 1024 * 1024);
-        let write = |number: usize| {
-            let (handle, value) = (node.handle(), large.clone());
-            tokio::spawn(async move { handle.write(KvCommand::Set(format!("k{number}"), value)).await })
-        };
-        let clients: Vec<_> = (0..16).map(write).collect();
-        node.settle().await;
-        let metrics = node.host.metrics();
-        let evaluated = metrics.commands_evaluated.load(Ordering::Relaxed);
-        assert_eq!(evaluated, 13, "13 commands of 5 MiB exceed 64 MiB");
-        assert_eq!(metrics.entries_proposed.load(Ordering::Relaxed), 13, "two do not fit into one entry");
-        assert!(metrics.throttled.load(Ordering::Relaxed) > 0);
-        node.fsync();
-        node.settle().await;
-        assert_eq!(metrics.commands_evaluated.load(Ordering::Relaxed), 13, "committed is not applied");
-        node.apply();
-        node.settle().await;
-        node.fsync();
-        node.settle().await;
-        for finished in join_all(clients).await {
-            finished.expect("no client panics").expect("written");
-        }
-    });
+#[tokio::test(start_paused = true)]
+async fn large_commands_get_separate_entries_and_wait_while_too_many_bytes_are_not_applied() {
+    let options = NodeOptions { manual: true, log_entries_max: u64::MAX };
+    let node = TestNode::start(&MemoryDisk::new(), options).await.expect("an empty disk");
+    node.create().await.expect("created");
+    node.settle().await;
+    node.fsync();
+    node.settle().await;
+    node.apply();
+    let large = "x".repeat(5 * 1024 * 1024);
+    let write = |number: usize| {
+        let (handle, value) = (node.handle(), large.clone());
+        tokio::spawn(async move { handle.write(KvCommand::Set(format!("k{number}"), value)).await })
+    };
+    let clients: Vec<_> = (0..16).map(write).collect();
+    node.settle().await;
+    let metrics = node.host.metrics();
+    let evaluated = metrics.commands_evaluated.load(Ordering::Relaxed);
+    assert_eq!(evaluated, 13, "13 commands of 5 MiB exceed 64 MiB");
+    assert_eq!(metrics.entries_proposed.load(Ordering::Relaxed), 13, "two do not fit into one entry");
+    assert!(metrics.throttled.load(Ordering::Relaxed) > 0);
+    node.fsync();
+    node.settle().await;
+    assert_eq!(metrics.commands_evaluated.load(Ordering::Relaxed), 13, "committed is not applied");
+    node.apply();
+    node.settle().await;
+    node.fsync();
+    node.settle().await;
+    for finished in join_all(clients).await {
+        finished.expect("no client panics").expect("written");
+    }
 }

@@ -11,7 +11,7 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use replica::entry::EntryBuilder;
 use storage::KvBatch;
 
-use crate::support::{Cluster, KvCommand, NODES, SHARD};
+use crate::support::{Cluster, KvCommand, NODES, SHARD, run};
 
 const HUGE: u64 = i64::MAX as u64;
 
@@ -144,11 +144,6 @@ async fn write(cluster: &Cluster, value: &str) {
     tokio::time::timeout(Duration::from_secs(120), written).await.expect("the group has a leader again");
 }
 
-fn runtime() -> tokio::runtime::Runtime {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_time().start_paused(true).build().expect("a runtime")
-}
-
 fn assert_runs(cluster: &Cluster) {
     for (node, running) in cluster.nodes() {
         let fault = running.host.faulted().now_or_never();
@@ -164,7 +159,7 @@ proptest! {
     fn no_message_of_a_peer_stops_a_replica(
         messages in prop::collection::vec((prop::sample::select(NODES.to_vec()), message(), 0..80_u64), 1..40),
     ) {
-        runtime().block_on(async {
+        run(async {
             let cluster = started().await;
             for (from, message, pause_ms) in messages {
                 for (_, node) in cluster.nodes() {
@@ -200,7 +195,7 @@ fn a_group_serves_on_after_messages_that_cannot_be() {
         forged(EntryType::EntryConfChange, Vec::new()),
         forged(EntryType::EntryConfChangeV2, vec![0x12, 4, 0x08, 1, 0x10, 10]),
     ];
-    runtime().block_on(async {
+    run(async {
         let cluster = started().await;
         for (number, attack) in attacks.into_iter().enumerate() {
             for (node, running) in cluster.nodes() {
@@ -215,53 +210,42 @@ fn a_group_serves_on_after_messages_that_cannot_be() {
     });
 }
 
-#[test]
-fn a_message_in_the_name_of_a_replica_on_another_node_is_refused() {
-    runtime().block_on(async {
-        let cluster = started().await;
-        let first = cluster.node(NodeId(1));
-        first.take_events();
-        let to = Cluster::replica_on(NodeId(1)).get();
-        let vote =
-            Message { msg_type: MessageType::MsgRequestVote, from: 20, to, term: 50, ..Message::default() };
-        first.host.receive(NodeId(3), SHARD, vote);
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        let refused = first.take_events().into_iter().find(|event| event.starts_with("refused"));
-        let expected = format!("it is in the name of {}, which is on n2", ReplicaId(20));
-        assert!(refused.as_ref().is_some_and(|event| event.ends_with(&expected)), "{refused:?}");
-    });
+#[tokio::test(start_paused = true)]
+async fn a_message_in_the_name_of_a_replica_on_another_node_is_refused() {
+    let cluster = started().await;
+    let first = cluster.node(NodeId(1));
+    first.take_events();
+    let to = Cluster::replica_on(NodeId(1)).get();
+    let vote =
+        Message { msg_type: MessageType::MsgRequestVote, from: 20, to, term: 50, ..Message::default() };
+    first.host.receive(NodeId(3), SHARD, vote);
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    let refused = first.take_events().into_iter().find(|event| event.starts_with("refused"));
+    let expected = format!("it is in the name of {}, which is on n2", ReplicaId(20));
+    assert!(refused.as_ref().is_some_and(|event| event.ends_with(&expected)), "{refused:?}");
 }
 
-#[test]
-fn a_replica_has_diverged_if_its_leader_keeps_contradicting_what_it_has_committed() {
-    runtime().block_on(async {
-        let cluster = started().await;
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        let leader = cluster.handle(NodeId(1)).leader_node().expect("elected");
-        let node = NODES.into_iter().find(|node| *node != leader).expect("one of three");
-        let (host, term) = (&cluster.node(node).host, cluster.handle(node).term().get());
-        let (from, to) = (Cluster::replica_on(leader).get(), Cluster::replica_on(node).get());
-        let (index, log_term) = (cluster.handle(node).commit_index().get() - 1, term - 1);
-        let append = Message {
-            msg_type: MessageType::MsgAppend,
-            from,
-            to,
-            term,
-            index,
-            log_term,
-            ..Message::default()
-        };
-        let send = async |count: usize| {
-            (0..count).for_each(|_| host.receive(leader, SHARD, append.clone()));
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        };
-        for _ in 0..4 {
-            send(4).await;
-            write(&cluster, "fits").await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        assert_runs(&cluster);
-        send(16).await;
-        assert_eq!(Vec::from_iter(host.damaged().iter().map(|damage| damage.has_diverged())), [true]);
-    });
+#[tokio::test(start_paused = true)]
+async fn a_replica_has_diverged_if_its_leader_keeps_contradicting_what_it_has_committed() {
+    let cluster = started().await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let leader = cluster.handle(NodeId(1)).leader_node().expect("elected");
+    let node = NODES.into_iter().find(|node| *node != leader).expect("one of three");
+    let (host, term) = (&cluster.node(node).host, cluster.handle(node).term().get());
+    let (from, to) = (Cluster::replica_on(leader).get(), Cluster::replica_on(node).get());
+    let (index, log_term) = (cluster.handle(node).commit_index().get() - 1, term - 1);
+    let append =
+        Message { msg_type: MessageType::MsgAppend, from, to, term, index, log_term, ..Message::default() };
+    let send = async |count: usize| {
+        (0..count).for_each(|_| host.receive(leader, SHARD, append.clone()));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    };
+    for _ in 0..4 {
+        send(4).await;
+        write(&cluster, "fits").await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_runs(&cluster);
+    send(16).await;
+    assert_eq!(Vec::from_iter(host.damaged().iter().map(|damage| damage.has_diverged())), [true]);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::NodeId;
 
-use crate::support::{Cluster, KvCommand, initial, run};
+use crate::support::{Cluster, KvCommand, initial};
 
 const MINUTE_MS: i64 = 60_000;
 /// Far enough from the Unix epoch.
@@ -41,33 +41,29 @@ async fn pass_minutes(minutes: u64) {
     tokio::time::sleep(Duration::from_secs(60 * minutes)).await;
 }
 
-#[test]
-fn a_new_primary_recognises_a_retry_of_a_write_that_a_primary_with_a_slow_clock_acknowledged() {
-    run(async {
-        let [slow, next, other] = [1, 2, 3].map(NodeId);
-        let mut cluster = start(&[slow, next, other]).await;
-        cluster.node(slow).jump_wall(-40 * MINUTE_MS);
-        assert!(!increment_once(&cluster, slow).await);
-        cluster.crash(slow);
-        cluster.handle(next).campaign().await;
-        // The new primary has time to remove old records.
-        pass_minutes(3).await;
-        assert!(increment_once(&cluster, next).await, "the retry was executed");
-        assert_eq!(count(&cluster, next).await, "1");
-    });
+#[tokio::test(start_paused = true)]
+async fn a_new_primary_recognises_a_retry_of_a_write_that_a_primary_with_a_slow_clock_acknowledged() {
+    let [slow, next, other] = [1, 2, 3].map(NodeId);
+    let mut cluster = start(&[slow, next, other]).await;
+    cluster.node(slow).jump_wall(-40 * MINUTE_MS);
+    assert!(!increment_once(&cluster, slow).await);
+    cluster.crash(slow);
+    cluster.handle(next).campaign().await;
+    // The new primary has time to remove old records.
+    pass_minutes(3).await;
+    assert!(increment_once(&cluster, next).await, "the retry was executed");
+    assert_eq!(count(&cluster, next).await, "1");
 }
 
-#[test]
-fn retries_are_recognised_for_half_an_hour_even_if_the_wall_clock_is_set_forward() {
-    run(async {
-        let node = NodeId(1);
-        let cluster = start(&[node]).await;
-        assert!(!increment_once(&cluster, node).await);
-        cluster.node(node).jump_wall(40 * MINUTE_MS);
-        pass_minutes(28).await;
-        assert!(increment_once(&cluster, node).await, "the retry was executed");
-        pass_minutes(5).await;
-        assert!(!increment_once(&cluster, node).await, "the old record was not removed");
-        assert_eq!(count(&cluster, node).await, "2");
-    });
+#[tokio::test(start_paused = true)]
+async fn retries_are_recognised_for_half_an_hour_even_if_the_wall_clock_is_set_forward() {
+    let node = NodeId(1);
+    let cluster = start(&[node]).await;
+    assert!(!increment_once(&cluster, node).await);
+    cluster.node(node).jump_wall(40 * MINUTE_MS);
+    pass_minutes(28).await;
+    assert!(increment_once(&cluster, node).await, "the retry was executed");
+    pass_minutes(5).await;
+    assert!(!increment_once(&cluster, node).await, "the old record was not removed");
+    assert_eq!(count(&cluster, node).await, "2");
 }
