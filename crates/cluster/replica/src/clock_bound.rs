@@ -94,7 +94,7 @@ fn newest_entry(raft_log: &dyn RaftLog) -> storage::Result<Timestamp> {
 mod tests {
     use base::{Generation, NodeId, ReplicaId, ShardId, Term};
     use storage::memory::MemoryDisk;
-    use storage::{KvBatch, LogEntry, ReplicaLogState, ReplicaWrites};
+    use storage::{KeyspaceName, KvBatch, LogEntry, ReplicaWrites};
 
     use super::*;
     use crate::entry::EntryBuilder;
@@ -105,16 +105,8 @@ mod tests {
     fn log_until(time: Timestamp, compacted: Timestamp) -> ReplicaWrites {
         let mut membership = Membership::sole_voter(ReplicaId(1), NodeId(1));
         membership.last_timestamp = compacted;
-        let state = ReplicaLogState {
-            shard: ShardId(2),
-            term: Term(4),
-            vote: None,
-            commit: LogIndex(7),
-            generation: Generation(1),
-            truncated_index: LogIndex(7),
-            truncated_term: Term(4),
-            membership: membership.encode(),
-        };
+        let name = KeyspaceName { shard: ShardId(2), replica: ReplicaId(1), generation: Generation(1) };
+        let state = open::state_before_log(name, LogIndex(7), Term(4), membership.encode());
         let mut changes = KvBatch::default();
         changes.put("key", "value");
         let mut builder = EntryBuilder::default();

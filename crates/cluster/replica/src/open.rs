@@ -13,12 +13,11 @@ use std::sync::Arc;
 use base::id::CATALOG_SHARD;
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
-use raft::eraftpb::HardState;
 use storage::{Fault, KeyspaceName, KvBatch, LogBatch, LogEntry, RaftLog, ReplicaLogState, ReplicaWrites};
 
 use crate::bugs::Bug;
 use crate::entry::{self, EntryBuilder};
-use crate::group::log_store::{LogStore, LogStoreOptions};
+use crate::group::log_store::LogStore;
 use crate::group::{Group, INITIAL_INDEX};
 use crate::handle::ReplicaHandle;
 use crate::host_context::{HostContext, try_flush};
@@ -208,27 +207,26 @@ fn open_named<M: StateMachine>(
     restarted: bool,
 ) -> storage::Result<ReplicaHandle<M>> {
     begin_again(context, name, state)?;
-    let range = check_no_gap(context, name, state)?;
-    let commit = state.commit.max(range.applied);
+    let Range { applied, last } = check_no_gap(context, name, state)?;
+    let commit = state.commit.max(applied);
     let view = context.options.store.view(name)?;
     let logged = Membership::decode(&state.membership)?;
     let stored = stored_membership(view.as_ref())?;
     let stored = stored.unwrap_or_else(|| logged.clone());
     let membership = Membership { last_timestamp: logged.last_timestamp, ..stored };
     let faults = Arc::new(ReplicaFaults::new(context.clone(), name));
-    let log = open_log(context, name.replica, state, &membership, &range, commit)?;
-    let newest_time = newest_timestamp(context.options.raft_log.as_ref(), name.replica, state, commit)?;
+    let (raft_log, bug) = (context.options.raft_log.as_ref(), context.options.bug);
+    let log = LogStore::open(raft_log, name.replica, state, &membership, applied, last, bug)?;
+    let newest_time = newest_timestamp(raft_log, name.replica, state, commit)?;
     let silent = restarted && membership.voters != [name.replica];
     let silent = silent && !context.has_bug(Bug::VoteAfterRestart);
-    let log = log.with_bug(context.options.bug);
     let entropy = context.options.entropy.clone();
-    let group = Group::new(name.replica, log, range.applied, silent, M::IS_WITNESS, entropy)?;
+    let group = Group::new(name.replica, log, applied, silent, M::IS_WITNESS, entropy)?;
     let published = Arc::new(Published::new(M::load_state(view.as_ref())?));
     let shared =
-        Arc::new(Shared::new(faults, commit, range.applied, state.term, membership.clone(), M::IS_WITNESS));
+        Arc::new(Shared::new(faults, commit, applied, state.term, membership.clone(), M::IS_WITNESS));
     shared.applied_time.raise(newest_time.to_u64());
     shared.members_since.raise(context.options.clock.now().to_u64());
-    let Range { applied, last } = range;
     shared.appended.store(last.get(), std::sync::atomic::Ordering::SeqCst);
     context.trace(name.replica, || Event::Opened { term: state.term, commit, applied, last });
     let kept = context.options.raft_log.node_value(KEPT_KEY)?.unwrap_or_default();
@@ -297,32 +295,6 @@ fn check_no_gap(
         )));
     }
     Ok(Range { applied, last })
-}
-
-fn open_log(
-    context: &Arc<HostContext>,
-    replica: ReplicaId,
-    state: &ReplicaLogState,
-    membership: &Membership,
-    range: &Range,
-    commit: LogIndex,
-) -> storage::Result<LogStore> {
-    let hard_state = HardState {
-        term: state.term.get(),
-        vote: state.vote.map_or(raft::INVALID_ID, ReplicaId::get),
-        commit: commit.get(),
-        ..HardState::default()
-    };
-    let conf_state = membership.conf_state();
-    LogStore::open(LogStoreOptions {
-        replica,
-        raft_log: context.options.raft_log.as_ref(),
-        hard_state,
-        conf_state,
-        truncated: (state.truncated_index, state.truncated_term),
-        last: range.last,
-        applied: range.applied,
-    })
 }
 
 /// The newest time of the entries up to `index` in a replica's log, including compacted ones. Times increase with the

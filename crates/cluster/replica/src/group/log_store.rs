@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use base::{LogIndex, ReplicaId, Term};
 use parking_lot::Mutex;
 use protobuf::ProtobufEnum;
-use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
+use raft::eraftpb::{Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, StorageError};
-use storage::{Fault, LogEntry, RaftLog};
+use storage::{Fault, LogEntry, RaftLog, ReplicaLogState};
 
 use crate::bugs::{Bug, InjectedBug};
+use crate::membership::Membership;
 
 /// Bytes of entries that are read at a time while a replica is opened.
 const OPEN_CHUNK_BYTES: usize = 4 * 1024 * 1024;
@@ -40,23 +41,26 @@ pub(crate) struct LogStore {
     pub(crate) bug: InjectedBug,
 }
 
-/// What [`LogStore::open`] needs to know.
-pub(crate) struct LogStoreOptions<'l> {
-    pub(crate) replica: ReplicaId,
-    pub(crate) raft_log: &'l dyn RaftLog,
-    pub(crate) hard_state: HardState,
-    pub(crate) conf_state: ConfState,
-    pub(crate) truncated: (LogIndex, Term),
-    pub(crate) last: LogIndex,
-    pub(crate) applied: LogIndex,
-}
-
 impl LogStore {
     /// Reads every entry after `applied` into memory. Faults if one is missing or damaged.
-    pub(crate) fn open(options: LogStoreOptions<'_>) -> storage::Result<LogStore> {
-        let LogStoreOptions { replica, raft_log, hard_state, conf_state, truncated, last, applied } = options;
+    pub(crate) fn open(
+        raft_log: &dyn RaftLog,
+        replica: ReplicaId,
+        state: &ReplicaLogState,
+        membership: &Membership,
+        applied: LogIndex,
+        last: LogIndex,
+        bug: InjectedBug,
+    ) -> storage::Result<LogStore> {
+        let hard_state = HardState {
+            term: state.term.get(),
+            vote: state.vote.map_or(raft::INVALID_ID, ReplicaId::get),
+            commit: state.commit.max(applied).get(),
+            ..HardState::default()
+        };
+        let truncated = (state.truncated_index, state.truncated_term);
         let mut store = LogStore {
-            initial: RaftState { hard_state, conf_state },
+            initial: RaftState { hard_state, conf_state: membership.conf_state() },
             truncated,
             cache: VecDeque::new(),
             evicted: applied,
@@ -65,7 +69,7 @@ impl LogStore {
             missed: AtomicBool::new(false),
             last: truncated,
             behind: Mutex::default(),
-            bug: InjectedBug::default(),
+            bug,
         };
         if applied > truncated.0 {
             let term_at = |index: LogIndex| {
@@ -113,11 +117,6 @@ impl LogStore {
         let middle = (index, term_at(index)?);
         self.find_term_starts(low, middle, term_at)?;
         self.find_term_starts(middle, high, term_at)
-    }
-
-    /// Injects a bug.
-    pub(crate) fn with_bug(self, bug: InjectedBug) -> LogStore {
-        LogStore { bug, ..self }
     }
 
     /// Index and term of the last compacted entry.
