@@ -109,7 +109,7 @@ fn pipeline(data: &[u8]) {
     let Ok(pipeline) = Pipeline::parse(&stages, &Variables::default()) else {
         return;
     };
-    if !pipeline.needs_router() {
+    if !pipeline.stages.iter().any(|stage| matches!(stage, document::pipeline::Stage::Router(_))) {
         let _ = run_pipeline(&pipeline.stages, rest);
     }
 }

@@ -50,7 +50,8 @@ fn the_commands_of_the_manual_bring_a_collection_and_a_cluster_back() {
 
 #[test]
 fn the_commands_of_the_tour_restore_a_new_backup() {
-    let (node, mut section) = (NodeProcess::start(&[]), Section::of("docs/start/GETTING_STARTED.md", "Backup"));
+    let (node, mut section) =
+        (NodeProcess::start(&[]), Section::of("docs/start/GETTING_STARTED.md", "Backup"));
     node.ok(&["insert", "shop.orders", "{_id: 1}"]);
     for _ in 0..3 {
         let done = section.run("", &[("PSDB_URI", &node.uri())]);

@@ -53,7 +53,7 @@ impl ConflictRetries {
     }
 
     /// Whether another attempt may follow a conflict.
-pub fn has_attempts_left(&self) -> bool {
+    pub fn has_attempts_left(&self) -> bool {
         self.attempts_max.is_none_or(|max| self.begun < max)
     }
 

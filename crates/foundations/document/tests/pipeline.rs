@@ -224,7 +224,7 @@ proptest! {
     ) {
         let stages: Vec<Bson> = stages.into_iter().map(Bson::Document).collect();
         let pipeline = Pipeline::parse(&stages, &Variables::default()).unwrap_or_default();
-        if !pipeline.needs_router() {
+        if !pipeline.stages.iter().any(|stage| matches!(stage, Stage::Router(_))) {
             let raw = documents.iter().map(|document| DocBuf::encode(document).map(Row::Raw));
             let of_raw = run_rows(&pipeline.stages, raw.collect::<Result<_, _>>()?);
             let of_trees = run_rows(&pipeline.stages, documents.into_iter().map(Row::Tree).collect());

@@ -22,8 +22,8 @@ use router::Survey;
 
 use self::archive::Archive;
 pub use self::point::DiskSpace;
-use self::point::{GAUGES, Values, encode_answer};
-pub use self::point::{POINTS_MAX, Periods, Point, SERIES, points_of, quantile_ms};
+use self::point::{GAUGES, encode_answer};
+pub use self::point::{POINTS_MAX, Periods, Point, SERIES, Values, points_of, quantile_ms};
 
 /// How often a sample must be added.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -60,7 +60,7 @@ struct Sample {
 
 /// This node's recent samples of metrics, and the archive of all nodes.
 #[derive(Default)]
-pub(crate) struct History {
+pub struct History {
     /// Oldest first. Whoever needs both locks takes this one first.
     samples: Mutex<VecDeque<Sample>>,
     archive: Mutex<Archive>,

@@ -35,7 +35,7 @@ pub enum LatencyKind {
 
 /// The time and the number of commands for each collection, while they are recorded.
 #[derive(Debug, Default)]
-pub(crate) struct Usage {
+pub struct Usage {
     /// Until when commands are recorded, in milliseconds of the monotonic clock. 0 if nobody has asked.
     until_ms: AtomicU64,
     collections: Mutex<BTreeMap<String, CollectionUsage>>,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
-use catalog::{CollectionRecord, CollectionState, LoadSplit, ReplicaPlacement, ShardMap, ShardPlacement};
+use base::{CollectionId, Epoch, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
+use catalog::{CollectionRecord, LoadSplit, ReplicaPlacement, ShardMap, ShardPlacement};
 use document::{HashRange, ShardKey};
 
 use crate::support::server::TestServer;

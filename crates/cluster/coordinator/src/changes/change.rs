@@ -54,10 +54,10 @@ pub(super) enum What {
 #[derive(Debug)]
 pub struct Watched {
     /// Its id.
-pub id: CollectionId,
+    pub id: CollectionId,
     pub(super) uuid: [u8; 16],
     /// Its name at that time.
-pub namespace: Namespace,
+    pub namespace: Namespace,
 }
 
 /// The change of a collection, a view or a database.

@@ -33,6 +33,7 @@ struct Step {
 }
 
 impl Horizons {
+    /// Whether the history of a database at this time is withheld.
     pub fn hides(&self, database: &str, time: Timestamp) -> bool {
         self.ends.get(database).copied().max(self.trimmed) >= Some(time)
     }

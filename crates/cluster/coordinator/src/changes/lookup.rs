@@ -13,6 +13,7 @@ use super::change::{Change, SHARED_LOOKUP_BYTES_MAX, What};
 
 /// Finds documents for a stream. Each request brings one, so that a stream in a cursor keeps nothing alive that owns the cursors.
 pub trait Finder: Sync {
+    /// Runs a `find`.
     fn find<'a>(
         &'a self,
         cx: &'a OperationContext,

@@ -44,9 +44,9 @@ pub struct PastReader {
 /// An event, and its collection with the name that it had then.
 pub struct PastEvent {
     /// Its collection.
-pub collection: Arc<Watched>,
-/// The event, and its place in the log.
-pub logged: LoggedEvent,
+    pub collection: Arc<Watched>,
+    /// The event, and its place in the log.
+    pub logged: LoggedEvent,
 }
 
 /// What a reader may have missed.

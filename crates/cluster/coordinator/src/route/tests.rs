@@ -9,7 +9,7 @@ use std::path::Path;
 
 use base::{Code, CollectionId, Epoch, IndexId, Namespace, ReplicaId, ShardId};
 use bson::Bson;
-use catalog::{CollectionState, IndexSpec, IndexState, KeyKind, ReplicaPlacement, ShardMap, ShardPlacement};
+use catalog::{IndexSpec, IndexState, KeyKind, ReplicaPlacement, ShardMap, ShardPlacement};
 use cluster::command::{
     CountCommand, ReadSpec, ScanCommand, SeekCommand, UpdateSpec, UpdateStatement, WriteCommand,
     WriteStatement,

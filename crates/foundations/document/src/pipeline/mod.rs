@@ -142,11 +142,6 @@ impl Pipeline {
         self.origins.drain(..self.origins.len().min(1));
         self.stages.drain(..self.stages.len().min(1)).next()
     }
-
-    /// Whether only the router can run the pipeline.
-    pub fn needs_router(&self) -> bool {
-        self.stages.iter().any(|stage| matches!(stage, Stage::Router(_)))
-    }
 }
 
 /// Fails if a document is no stage: with 40323 if it has not exactly one field, and with 40324 if there is no stage of this

@@ -12,7 +12,7 @@ use super::evidence::{Evidence, Member};
 use super::finding::{DAY_S, Finding, State, of_nodes, or_ok};
 
 /// The time between two points of the history.
-pub(crate) const STEP: Duration = Duration::from_mins(1);
+pub const STEP: Duration = Duration::from_mins(1);
 /// With fewer points, one import would look like a trend.
 const POINTS_MIN: usize = 30;
 const PROBLEM_S: i64 = 7 * DAY_S;

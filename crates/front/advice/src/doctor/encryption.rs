@@ -6,8 +6,9 @@ use bson::Bson;
 use catalog::Settings;
 use serde::{Deserialize, Serialize};
 
-/// The settings with the number of the last request of each kind.
+/// The setting with the number of the last request for a rotation.
 pub const ROTATION_SETTING: &str = "encryption:rotation";
+/// The same for a rewrite.
 pub const REWRITE_SETTING: &str = "encryption:rewrite";
 
 /// The last request of each kind, or 0.

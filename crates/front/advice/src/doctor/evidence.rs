@@ -98,6 +98,7 @@ pub struct Evidence {
     pub reach: Document,
     /// The number of users.
     pub users: usize,
+    /// What a security review looks at.
     pub review: Review,
     /// The disk space of each node by its name, newest first, and [`super::DISK_STEP`] apart.
     pub space: BTreeMap<String, Vec<Option<DiskSpace>>>,

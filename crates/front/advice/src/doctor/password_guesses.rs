@@ -16,9 +16,10 @@ use tokio::time::{Instant, timeout_at};
 #[derive(Default)]
 pub struct PasswordGuesses(Arc<Mutex<BTreeMap<AccessName, (Credentials, bool)>>>);
 
+/// The users with a trivial password.
 #[derive(Default)]
-pub(crate) struct Guessed {
-    pub users: Vec<String>,
+pub struct Guessed {
+    pub(crate) users: Vec<String>,
     /// The number of users for whom the time did not suffice. The next call continues with them.
     pub(crate) untried: usize,
 }

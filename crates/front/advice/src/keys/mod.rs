@@ -43,18 +43,19 @@ const SLOW_TIME_GAIN_MIN: f64 = 0.1;
 
 /// What the advice needs to know of a collection.
 pub struct Layout {
-    namespace: String,
-    key: Key,
-    shards: u64,
+    pub(crate) namespace: String,
+    pub(crate) key: Key,
+    pub(crate) shards: u64,
     /// The number of nodes with its replicas.
-    nodes: u64,
+    pub(crate) nodes: u64,
     /// The fields of the unique indexes that a filter with equalities on them can use, except that on `_id`.
-    unique_keys: Vec<Vec<String>>,
-    is_time_series: bool,
-    has_collation: bool,
+    pub(crate) unique_keys: Vec<Vec<String>>,
+    pub(crate) is_time_series: bool,
+    pub(crate) has_collation: bool,
 }
 
 impl Layout {
+    /// The present layout of a collection.
     pub fn of(record: &CollectionRecord) -> Layout {
         let unique = record.indexes.iter().skip(1).filter(|(spec, state)| {
             *state == IndexState::Ready
@@ -99,7 +100,7 @@ impl Layout {
 
 /// A shard key with its option.
 #[derive(Clone, PartialEq)]
-struct Key {
+pub struct Key {
     /// The fields that are hashed.
     fields: Vec<String>,
     pattern: Document,

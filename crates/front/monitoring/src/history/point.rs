@@ -36,11 +36,13 @@ pub struct DiskSpace {
 /// One time of a graph, for one node or several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Point {
+    /// The value of each series, and the buckets of latencies.
     pub values: Values,
     /// What all nodes store, and what is free on the fullest one.
     pub space: Option<DiskSpace>,
-    /// How many cores all nodes keep busy, and the mean time of an fsync on the slowest one.
+    /// How many cores all nodes keep busy.
     pub cpu_cores: Option<f64>,
+    /// The mean time of an fsync on the slowest node.
     pub fsync_ms: Option<f64>,
 }
 

@@ -40,6 +40,7 @@ pub struct DatabaseConfig {
 pub struct OperationFilter {
     /// As `profile` shows it: every comparison has an operator.
     pub shown: Document,
+    /// As it is evaluated.
     pub parsed: Filter,
 }
 

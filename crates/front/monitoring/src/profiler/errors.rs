@@ -20,7 +20,7 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// A bounded table of error counts.
 #[derive(Default)]
-pub(crate) struct ErrorStatistics(Mutex<Table>);
+pub struct ErrorStatistics(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {

@@ -51,8 +51,11 @@ pub struct Profiler {
     default_level: AtomicI32,
     config: RwLock<Arc<Config>>,
     entries: Mutex<Entries>,
+    /// The slow queries, by shape.
     pub slow_queries: SlowQueries,
+    /// The cost of each shape.
     pub shapes: ShapeStatistics,
+    /// The errors that clients have got.
     pub errors: ErrorStatistics,
 }
 
@@ -74,12 +77,15 @@ pub struct Ended<'a> {
     pub client: Sender,
     /// The name of the command.
     pub name: &'static str,
+    /// Whether it reads, writes, or does neither.
     pub latency: LatencyKind,
     /// Its database, and its collection if it has one.
     pub namespace: String,
+    /// As the client has sent it.
     pub request: &'a Request,
     /// The reply, unless the connection was closed.
     pub reply: Option<&'a Reply>,
+    /// How long it took.
     pub elapsed: Duration,
     /// Its plans, if it has read a shard.
     pub plans: Option<PlanStatistics>,

@@ -33,6 +33,7 @@ const MASKED_BYTES_MAX: usize = 8 * 1024;
 
 /// The shape of one statement.
 pub struct QueryShape {
+    /// The full name of its collection.
     pub namespace: String,
     /// A command with only this statement, and with placeholders for its values (`mask`).
     pub command: DocBuf,

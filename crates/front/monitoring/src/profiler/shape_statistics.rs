@@ -39,6 +39,7 @@ const EVICTED: usize = 4;
 const FREE: u64 = 0;
 
 /// A command that its client was allowed to run, when it has ended.
+#[expect(missing_docs, reason = "the names say it")]
 pub struct Execution<'a> {
     pub command: &'static str,
     pub database: &'a str,
@@ -147,7 +148,7 @@ impl Set {
 }
 
 /// A bounded table of execution counts and costs, by query shape.
-pub(crate) struct ShapeStatistics {
+pub struct ShapeStatistics {
     sets: Vec<Set>,
     /// The statements whose shapes found no slot, or were evicted.
     others: Slot,
@@ -278,10 +279,13 @@ pub struct Workload {
 
 /// One shape of a [`Workload`].
 pub struct ShapeReport {
+    /// The statement without its values.
     pub shape: QueryShape,
+    /// What its executions have cost on all nodes.
     pub totals: ShapeTotals,
-    /// How long ago a node began to count it, and how long ago it last ran.
+    /// How long ago a node began to count it.
     pub(crate) first_age_ms: i64,
+    /// How long ago it last ran.
     pub last_age_ms: i64,
     pub(crate) last_micros: i64,
     /// The `planSummary` of a recent execution.

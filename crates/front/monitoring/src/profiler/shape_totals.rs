@@ -15,7 +15,8 @@ pub(super) type Work = [u64; 4];
 
 /// One figure of many executions.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Measure {
+pub struct Measure {
+    /// Of all executions.
     pub sum: u64,
     max: u64,
     /// Of the executions that have ended.
@@ -53,7 +54,7 @@ impl Measure {
         self.max.min(self.sum)
     }
 
-    pub fn min(self) -> u64 {
+    pub(crate) fn min(self) -> u64 {
         self.min.min(self.max())
     }
 }
@@ -61,19 +62,21 @@ impl Measure {
 /// What the statements of a shape have done in some period. Those of one command share its work evenly.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ShapeTotals {
+    /// The number of statements.
     pub count: u64,
     /// How many of them have scanned a collection, and how many have sorted without an index.
     pub scans: u64,
-    pub sorts: u64,
+    pub(crate) sorts: u64,
     /// How many have asked all shards, because their value of the placement key has strays.
-    pub(crate) strays: u64,
+    pub strays: u64,
+    /// Their durations.
     pub micros: Measure,
     /// Without `getMore`.
     pub(crate) first_micros: Measure,
     /// Returned or written.
     pub documents: Measure,
-    pub keys_examined: Measure,
-    pub docs_examined: Measure,
+    pub(crate) keys_examined: Measure,
+    pub(crate) docs_examined: Measure,
 }
 
 impl AddAssign for ShapeTotals {

@@ -14,6 +14,7 @@ use crate::summary::{EXAMPLE, example, keep_largest, long};
 
 /// Most shapes that a node keeps, and most that are listed.
 const SHAPES_MAX: usize = 200;
+/// Most queries in a list.
 pub const LISTED_MAX: usize = 50;
 /// The longest name of a collection and the longest shape, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;

@@ -3,17 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::versions::SUPPORTED;
-use base::{CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ShardId};
+use base::{CollectionId, Epoch, Namespace, NodeId, ReplicaId, ShardId};
 use bson::doc;
 use document::HashRange;
 use storage::KvBatch;
 
 use super::{Action, Observed, Proposal, ShardLoad, plan};
 use crate::record::encode;
-use crate::{
-    Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, IndexSpec, IndexState, NodeFacts,
-    ReplicaPlacement, Revision, ShardMap, ShardPlacement,
-};
+use crate::{Catalog, CollectionRecord, Command, NodeFacts, ReplicaPlacement, ShardMap, ShardPlacement};
 
 /// Largest number of shards of a collection.
 const SHARDS_OF_COLLECTION: usize = 4;

@@ -12,10 +12,7 @@ use super::{implicit, indexes, log, reshard};
 use crate::policy::Policy;
 use crate::record::{encode, first_epoch};
 use crate::state::{COUNTERS_KEY, put_collection};
-use crate::{
-    Birth, Catalog, CollectionOptions, CollectionRecord, IndexState, Reply,
-    ShardMap, Sharding,
-};
+use crate::{Birth, Catalog, CollectionOptions, CollectionRecord, IndexState, Reply, ShardMap, Sharding};
 
 pub(super) fn create_collection(
     catalog: &Catalog,

@@ -27,6 +27,8 @@ const FIELDS: &[Field] = &[
     field("verified", Accepts::Any),
 ];
 
+const NAME: &str = "psdbHold";
+
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
@@ -34,7 +36,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::None,
     needs: Needs::Rule(rules::back_up),
     audit: Audit::When(is_audited),
-    ..Spec::asynchronous("psdbHold", "Tells the cluster how far a backup is. Specific to PSDB.", |call| {
+    ..Spec::asynchronous(NAME, "Tells the cluster how far a backup is. Specific to PSDB.", |call| {
         Box::pin(run(call))
     })
 };
@@ -48,10 +50,10 @@ async fn run(call: &Call<'_>) -> Result<Reply> {
     let location = text(call, "location")?;
     if call.fields.bool("forget") == Some(true) {
         call.state.backend.forget_backups(&location).await?;
-        audit::describe(call, SPEC.name, doc! { "forget": location });
+        audit::describe(call, NAME, doc! { "forget": location });
         return Ok(Reply::new().ok());
     }
-    let held = time(call, "held")?.ok_or_else(|| missing_field(SPEC.name, "held"))?;
+    let held = time(call, "held")?.ok_or_else(|| missing_field(NAME, "held"))?;
     let (restorable, follows) = (time(call, "restorable")?, call.fields.bool("follows") == Some(true));
     let damage =
         time(call, "damaged")?.map(|found| text(call, "damage").map(|what| (found, what))).transpose()?;
@@ -77,7 +79,7 @@ async fn run(call: &Call<'_>) -> Result<Reply> {
 }
 
 fn text(call: &Call<'_>, name: &str) -> Result<String> {
-    match call.fields.str(name).ok_or_else(|| missing_field(SPEC.name, name))? {
+    match call.fields.str(name).ok_or_else(|| missing_field(NAME, name))? {
         text if text.len() <= TEXT_BYTES_MAX => Ok(text.to_owned()),
         _ => Err(Error::bad_value(format!("'{name}' has more than {TEXT_BYTES_MAX} bytes"))),
     }

@@ -16,19 +16,19 @@ use crate::request::fields::{Accepts, Field, field, wrong_type};
 
 const FIELDS: &[Field] = &[field("size", Accepts::Any), field("toCollection", Accepts::Any)];
 
+const NAME: &str = "cloneCollectionAsCapped";
+
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     fields: FIELDS,
     writes: true,
     needs: Needs::Rule(rules::clone_collection),
     audit: Audit::Always,
-    ..Spec::asynchronous("cloneCollectionAsCapped", "Copies a collection into a new capped one.", |call| {
-        Box::pin(run(call))
-    })
+    ..Spec::asynchronous(NAME, "Copies a collection into a new capped one.", |call| Box::pin(run(call)))
 };
 
 async fn run(call: &Call<'_>) -> Result<Reply> {
-    let from = name(call, SPEC.name, call.target.decode())?;
+    let from = name(call, NAME, call.target.decode())?;
     let to = name(call, "toCollection", call.fields.value("toCollection"))?;
     let options = CollectionOptions { capped: Some(limits(call)?), ..CollectionOptions::default() };
     let backend = &call.state.backend;
@@ -57,7 +57,7 @@ fn name(call: &Call<'_>, field: &str, value: Option<Value<'_>>) -> Result<Namesp
         Some(Value::String(name)) => Namespace::new(call.database, name),
         other => {
             let kind = other.unwrap_or(Value::Null).kind();
-            Err(wrong_type(SPEC.name, field, kind, Accepts::String))
+            Err(wrong_type(NAME, field, kind, Accepts::String))
         }
     }
 }

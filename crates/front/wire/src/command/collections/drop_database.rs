@@ -12,19 +12,21 @@ use crate::request::fields::{Accepts, missing_field, saturating, wrong_type};
 
 const DROP_ARGUMENT_NOT_ONE: Code = Code(5_255_100);
 
+const NAME: &str = "dropDatabase";
+
 pub(crate) const SPEC: Spec = Spec {
     writes: true,
     api_v1: true,
     needs: Needs::Database(action("dropDatabase")),
     audit: Audit::Always,
-    ..Spec::asynchronous("dropDatabase", "Drops all collections of a database.", |call| Box::pin(run(call)))
+    ..Spec::asynchronous(NAME, "Drops all collections of a database.", |call| Box::pin(run(call)))
 };
 
 async fn run(call: &Call<'_>) -> Result<Reply> {
     match call.target.decode() {
-        None | Some(Value::Null | Value::Undefined) => return Err(missing_field(SPEC.name, SPEC.name)),
+        None | Some(Value::Null | Value::Undefined) => return Err(missing_field(NAME, NAME)),
         Some(value) if !value.is_number() => {
-            return Err(wrong_type(SPEC.name, SPEC.name, value.kind(), Accepts::Integer));
+            return Err(wrong_type(NAME, NAME, value.kind(), Accepts::Integer));
         }
         Some(value) if saturating(&value) != 1 => {
             return Err(Error::new(DROP_ARGUMENT_NOT_ONE, "Have to pass 1 as 'drop' parameter"));

@@ -14,7 +14,6 @@ use router::OperationContext;
 use router::command::{WriteCommand, WriteReply, WriteStatement};
 use router::read_time::ReadAt;
 
-use super::SPEC;
 use super::operation::Operation;
 use crate::call::Call;
 use crate::command::writes::config_writes;
@@ -177,7 +176,7 @@ impl Batch<'_, '_> {
             ..WriteCommand::new(namespace.clone(), statements)
         };
         let backend = &self.call.state.backend;
-        let checked = config_writes::check(&SPEC, &namespace.database);
+        let checked = config_writes::check(self.call.spec, &namespace.database);
         let written = match checked.and(fill_in_inserts(self.call, &mut command).await) {
             Ok(()) => backend.write(&self.context, command).await,
             Err(error) => Err(error),
