@@ -3,7 +3,7 @@
 import contextlib
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Self
 
 from pymongo import MongoClient
 from pymongo.errors import ExecutionTimeout
@@ -15,16 +15,19 @@ TIMEOUT_S = 60
 
 
 class PausedReshard:
-    """From its creation until `violations`, the targets have documents and the source has changes that they lack."""
+    """From `begin` until `violations`, the targets have documents and the source has changes that they lack."""
 
-    def __init__(self, client: "MongoClient[Document]") -> None:
-        self.admin, self.orders = client.admin, client.upgrade.resharded
-        self.orders.create_index("n")
+    def __init__(self, client: "MongoClient[Document]", documents: int = DOCUMENTS) -> None:
+        self.admin, self.orders, self.documents = client.admin, client.upgrade.resharded, documents
         self.expected: dict[int, int] = {}
+        self.targets: list[int] = []
+
+    def begin(self, pad_bytes: int = 600) -> Self:
+        self.orders.create_index("n")
         # The reshard may end before the pause arrives. The next one has more to copy.
         for shards in range(2, 10):
-            more = range(len(self.expected), len(self.expected) + DOCUMENTS)
-            self.orders.insert_many({"_id": number, "n": 0, "pad": bytes(600)} for number in more)
+            more = range(len(self.expected), len(self.expected) + self.documents)
+            self.orders.insert_many({"_id": number, "n": 0, "pad": bytes(pad_bytes)} for number in more)
             self.expected.update(dict.fromkeys(more, 0))
             self.targets = self.begin_and_pause(shards)
             if self.targets:
@@ -32,12 +35,20 @@ class PausedReshard:
         else:
             raise RuntimeError("each reshard has ended before its pause")
         self.change(1)
+        return self
+
+    def request(self, shards: int) -> None:
+        """Returns when the reshard has begun."""
+        with contextlib.suppress(ExecutionTimeout):
+            self.admin.command("psdbReshard", self.orders.full_name, shards=shards, maxTimeMS=50)
+
+    def await_copies(self) -> None:
+        self.await_end_or(lambda reshard, filled: not filled.isdisjoint(reshard["targets"]))
 
     def begin_and_pause(self, shards: int) -> list[int]:
         """Returns the targets, or none if the pause has come too late."""
-        with contextlib.suppress(ExecutionTimeout):
-            self.admin.command("psdbReshard", self.orders.full_name, shards=shards, maxTimeMS=50)
-        self.await_end_or(lambda reshard, filled: not filled.isdisjoint(reshard["targets"]))
+        self.request(shards)
+        self.await_copies()
         self.admin.command("psdbReshard", self.orders.full_name, pause=True)
         paused = self.await_end_or(lambda reshard, _: reshard["paused"])
         return paused["targets"] if paused else []
@@ -57,12 +68,16 @@ class PausedReshard:
 
     def change(self, number: int) -> None:
         """Inserts, updates and deletes at both ends of the scan."""
-        for near in (10 * number, DOCUMENTS - 10 * number):
+        for near in (10 * number, self.documents - 10 * number):
             self.orders.insert_one({"_id": -near, "n": number})
             self.orders.update_one({"_id": near}, {"$set": {"n": number}})
             self.orders.delete_one({"_id": near + 1})
             self.expected.update({-near: number, near: number})
             del self.expected[near + 1]
+
+    def has_all_writes(self) -> bool:
+        found = sorted((order["_id"], order["n"]) for order in self.orders.find({}, {"n": 1}, hint="n_1"))
+        return found == sorted(self.expected.items())
 
     def violations(self) -> list[str]:
         """Resumes the reshard, and checks its result."""
@@ -70,10 +85,9 @@ class PausedReshard:
         self.admin.command("psdbReshard", self.orders.full_name, resume=True)
         self.await_end_or(lambda *_: False)
         shards = [each["shard"] for each in self.admin.command("psdbStatus")["shards"] if each["collection"] == self.orders.full_name]
-        found = sorted((order["_id"], order["n"]) for order in self.orders.find({}, {"n": 1}, hint="n_1"))
         checks = {
             f"has left the shards {shards} instead of {self.targets}": sorted(shards) == sorted(self.targets),
-            "has lost a write": found == sorted(self.expected.items()),
+            "has lost a write": self.has_all_writes(),
             "has left an invalid collection": self.orders.database.command("validate", self.orders.name)["valid"],
         }
         return [f"the reshard of the old program {what}" for what, holds in checks.items() if not holds]

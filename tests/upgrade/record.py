@@ -110,6 +110,26 @@ def write_history(db):
         db.kept.drop()
 
 
+def write_early(db, first_version):
+    """Returns the commands that read it."""
+    commands = write_first_version(db)
+    if not first_version:
+        commands += write_search_indexes(db) + write_second_version(db) + write_series(db)
+    write_history(db)
+    return commands
+
+
+def write_late(db):
+    db.orders.insert_many(orders(range(20, 30)))
+    db.orders.delete_one({"_id": 0})
+    # Long enough for its event to quote it.
+    db.orders.insert_one({**orders([40])[0], "note": "a long note " * 30})
+
+
+def read(db, commands):
+    return [{"command": each, "documents": db.command(dict(each))["cursor"]["firstBatch"]} for each in commands]
+
+
 def files(data):
     for path in sorted(path for path in data.rglob("*") if path.is_file()):
         content = path.read_bytes()
@@ -125,16 +145,11 @@ def main():
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name)
         with node(options.program, directory, signal.SIGTERM) as db:
-            commands = write_first_version(db) + ([] if options.first_version else write_search_indexes(db) + write_second_version(db))
-            commands += [] if options.first_version else write_series(db)
-            write_history(db)
+            commands = write_early(db, options.first_version)
         with node(options.program, directory, signal.SIGKILL) as db:
-            db.orders.insert_many(orders(range(20, 30)))
-            db.orders.delete_one({"_id": 0})
-            # Long enough for its event to quote it.
-            db.orders.insert_one({**orders([40])[0], "note": "a long note " * 30})
-            reads = [{"command": each, "documents": db.command(dict(each))["cursor"]["firstBatch"]} for each in commands]
-        assert all(read["documents"] for read in reads), reads
+            write_late(db)
+            reads = read(db, commands)
+        assert all(each["documents"] for each in reads), reads
         options.output.write_bytes(gzip.compress(bson.encode({"files": list(files(directory / "data")), "reads": reads})))
 
 

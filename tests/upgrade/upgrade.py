@@ -143,7 +143,7 @@ def run(cluster, options, directory):
     await_complete(client, cluster.replicas_wanted())
     shard_collection(client, NAMESPACE)
     result = Round("upgrade", 0, upgrade, 0)
-    reshard, series = PausedReshard(client), SeriesClient(client)
+    reshard, series = PausedReshard(client).begin(), SeriesClient(client)
     clients = start_clients(cluster, None, directory, "upgrade", options.seconds * (3 if options.returns else 1), None, transactions=True)
     if options.returns:
         try_and_return(cluster, os.path.abspath(options.new), client)
