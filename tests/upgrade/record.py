@@ -90,10 +90,11 @@ def write_search_indexes(db):
     return [{"aggregate": "books", "pipeline": [stage], "cursor": {}} for stage in stages]
 
 
-def write_series(db):
+def write_series(db, has_equal_ids=True):
     db.create_collection("loads", timeseries={"timeField": "at", "metaField": "of"}).create_index("of.host")
+    ids = 50 if has_equal_ids else 60
     at = [datetime.datetime(2026, 1, 1, minute=n) for n in range(60)]
-    db.loads.insert_many([{"_id": n % 50, "at": at[n], "of": {"rack": 1, "host": n % 2}, "load": n / 4, "tags": ["a", n]} for n in range(60)])
+    db.loads.insert_many([{"_id": n % ids, "at": at[n], "of": {"rack": 1, "host": n % 2}, "load": n / 4, "tags": ["a", n]} for n in range(60)])
     # From cluster version 14 on, they go into buckets, and the delete leaves tombstones.
     while db.command("collStats", "loads").get("timeseries", {}).get("psdbLooseMeasurements"):
         time.sleep(0.1)
@@ -110,11 +111,11 @@ def write_history(db):
         db.kept.drop()
 
 
-def write_early(db, first_version):
+def write_early(db, first_version, has_equal_ids=True):
     """Returns the commands that read it."""
     commands = write_first_version(db)
     if not first_version:
-        commands += write_search_indexes(db) + write_second_version(db) + write_series(db)
+        commands += write_search_indexes(db) + write_second_version(db) + write_series(db, has_equal_ids)
     write_history(db)
     return commands
 

@@ -140,7 +140,8 @@ def write(cluster: FixedCluster) -> Document:
             # Nothing compresses, and the changes of the catalog are the largest part.
             commands = record.write_first_version(client.shop) + record.write_search_indexes(client.shop) + record.write_series(client.shop)
         else:
-            commands = record.write_early(client.shop, version == 1)
+            # The time series of format 1 have unique `_id`s.
+            commands = record.write_early(client.shop, version == 1, has_equal_ids=version > 3)
         client.admin.command("shardCollection", "upgrade.resharded", key={"_id": "hashed"}, numInitialChunks=2)
         for name in ["acknowledged", "undecided"] if version > 1 else []:
             create_accounts(client, name)
