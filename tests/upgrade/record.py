@@ -90,10 +90,11 @@ def write_search_indexes(db):
     return [{"aggregate": "books", "pipeline": [stage], "cursor": {}} for stage in stages]
 
 
-def write_series(db):
+def write_series(db, has_equal_ids=True):
     db.create_collection("loads", timeseries={"timeField": "at", "metaField": "of"}).create_index("of.host")
+    ids = 50 if has_equal_ids else 60
     at = [datetime.datetime(2026, 1, 1, minute=n) for n in range(60)]
-    db.loads.insert_many([{"_id": n % 50, "at": at[n], "of": {"rack": 1, "host": n % 2}, "load": n / 4, "tags": ["a", n]} for n in range(60)])
+    db.loads.insert_many([{"_id": n % ids, "at": at[n], "of": {"rack": 1, "host": n % 2}, "load": n / 4, "tags": ["a", n]} for n in range(60)])
     # From cluster version 14 on, they go into buckets, and the delete leaves tombstones.
     while db.command("collStats", "loads").get("timeseries", {}).get("psdbLooseMeasurements"):
         time.sleep(0.1)
@@ -108,6 +109,26 @@ def write_history(db):
         db.kept.insert_one({"_id": 1, "n": 1})
         db.kept.update_one({}, {"$inc": {"n": 1}})
         db.kept.drop()
+
+
+def write_early(db, first_version, has_equal_ids=True):
+    """Returns the commands that read it."""
+    commands = write_first_version(db)
+    if not first_version:
+        commands += write_search_indexes(db) + write_second_version(db) + write_series(db, has_equal_ids)
+    write_history(db)
+    return commands
+
+
+def write_late(db):
+    db.orders.insert_many(orders(range(20, 30)))
+    db.orders.delete_one({"_id": 0})
+    # Long enough for its event to quote it.
+    db.orders.insert_one({**orders([40])[0], "note": "a long note " * 30})
+
+
+def read(db, commands):
+    return [{"command": each, "documents": db.command(dict(each))["cursor"]["firstBatch"]} for each in commands]
 
 
 def files(data):
@@ -125,16 +146,11 @@ def main():
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name)
         with node(options.program, directory, signal.SIGTERM) as db:
-            commands = write_first_version(db) + ([] if options.first_version else write_search_indexes(db) + write_second_version(db))
-            commands += [] if options.first_version else write_series(db)
-            write_history(db)
+            commands = write_early(db, options.first_version)
         with node(options.program, directory, signal.SIGKILL) as db:
-            db.orders.insert_many(orders(range(20, 30)))
-            db.orders.delete_one({"_id": 0})
-            # Long enough for its event to quote it.
-            db.orders.insert_one({**orders([40])[0], "note": "a long note " * 30})
-            reads = [{"command": each, "documents": db.command(dict(each))["cursor"]["firstBatch"]} for each in commands]
-        assert all(read["documents"] for read in reads), reads
+            write_late(db)
+            reads = read(db, commands)
+        assert all(each["documents"] for each in reads), reads
         options.output.write_bytes(gzip.compress(bson.encode({"files": list(files(directory / "data")), "reads": reads})))
 
 
