@@ -75,7 +75,7 @@ pub use fence::{Fence, FenceCause, Local};
 pub use introduction::Introducer;
 pub use lane::FrameCounts;
 pub use link::PeerHealth;
-pub use member::{greet, join, replace};
+pub use member::{greet, join, replace, runs_earlier_release};
 pub use messages::hello::Identity;
 pub use messages::member::{Applicant, Greeting, InvitationSecret, JoinReply, JoinRequest};
 pub use network::Network;

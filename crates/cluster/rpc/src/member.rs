@@ -68,6 +68,21 @@ pub fn greet<'a>(
     Box::pin(call(address, security, Expected::Anyone, timeout, async |mut client| client.greet().await))
 }
 
+/// Whether a node of this cluster answers at `address` with the last release or an earlier one.
+pub fn runs_earlier_release<'a>(
+    address: &'a str,
+    cluster_id: &'a str,
+    security: &'a Arc<Security>,
+    timeout: Duration,
+) -> BoxFuture<'a, bool> {
+    let ask = async move |mut client: PeerClient| match client.greet().await {
+        // The first release has another name for the service.
+        Err(status) => Ok(status.code() == tonic::Code::Unimplemented),
+        Ok(greeting) => Ok(greeting.cluster_id.as_deref() == Some(cluster_id) && greeting.versions.is_none()),
+    };
+    Box::pin(async move { call(address, security, Expected::Anyone, timeout, ask).await.unwrap_or(false) })
+}
+
 /// Makes one call on a separate connection.
 pub(crate) async fn call<T, F>(
     address: &str,

@@ -91,7 +91,7 @@ impl Server {
         recent: Arc<RecentLog>,
     ) -> Result<Server, Failure> {
         let (ground, place) = Foundation::prepare(settings).await?;
-        ground.check_conversion(&place.identity).await?;
+
         let engines = ground.open_engines().await?;
         let network = ground.network(&place.identity);
         let spawner = spawner()?;

@@ -7,52 +7,56 @@
 //! Invariant: it changes nothing.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::ClusterVersion;
 use futures::future::join_all;
-use storage::Identity;
+use rpc::Security;
+use storage::DataDirectory;
 
-use super::foundation::Foundation;
+use crate::options::Settings;
 use crate::{Failure, address_book, stopped};
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Foundation {
-    /// Fails if the directory needs a conversion that must not begin.
-    pub(super) async fn check_conversion(&self, own: &Identity) -> Result<(), Failure> {
-        if !conversion::is_needed(self.directory.path())? {
-            return Ok(());
-        }
-        // The releases with a store of format 1 have no address book, and the last release may not have converted that store yet.
-        let catalog = storage::blocking(|| stopped::first_format_catalog(&self.directory));
-        if catalog.as_ref().is_some_and(|catalog| !catalog.cluster().version.is_outdated()) {
-            return Ok(());
-        }
-        if let Some(held) = self.settings.held_version() {
-            return Err(no_way_back(held));
-        }
-        let members =
-            catalog.iter().flat_map(|catalog| catalog.nodes()).map(|node| (node.id, node.facts.peer.clone()));
-        let known = address_book::load(&self.directory).unwrap_or_default().into_iter().chain(members);
-        let addresses =
-            BTreeSet::from_iter(known.filter(|(node, _)| *node != own.node_id).map(|(_, address)| address));
-        let earlier = |address: String| async move {
-            let greeting = rpc::greet(&address, &self.security, GREETING_TIMEOUT).await.ok()?;
-            (greeting.cluster_id.as_ref() == Some(&own.cluster_id) && greeting.versions.is_none())
-                .then_some(address)
-        };
-        let running =
-            Vec::from_iter(join_all(addresses.into_iter().map(earlier)).await.into_iter().flatten());
-        if running.is_empty() {
-            return Ok(());
-        }
-        Err(Failure::Start(format!(
-            "This cluster is too old for an upgrade node by node, and an earlier release still runs at {}. Nothing was changed. Stop all \
-             nodes, and then start all with this program. Or start this node with its former program again",
-            running.join(" and ")
-        )))
+/// Fails if the directory needs a conversion that must not begin.
+pub(super) async fn check_conversion(
+    directory: &DataDirectory,
+    settings: &Settings,
+    security: &Arc<Security>,
+) -> Result<(), Failure> {
+    let Some(own) = directory.identity() else { return Ok(()) };
+    if !conversion::is_needed(directory.path())? {
+        return Ok(());
     }
+    // The releases with a store of format 1 have no address book, and the last release may not have converted that store yet.
+    let catalog = storage::blocking(|| stopped::first_format_catalog(directory));
+    if catalog.as_ref().is_some_and(|catalog| !catalog.cluster().version.is_outdated()) {
+        return Ok(());
+    }
+    if let Some(held) = settings.held_version() {
+        return Err(no_way_back(held));
+    }
+    let members =
+        catalog.iter().flat_map(|catalog| catalog.nodes()).map(|node| (node.id, node.facts.peer.clone()));
+    let known = address_book::load(directory).unwrap_or_default().into_iter().chain(members);
+    let addresses =
+        BTreeSet::from_iter(known.filter(|(node, _)| *node != own.node_id).map(|(_, address)| address));
+    let earlier = |address: String| async move {
+        rpc::runs_earlier_release(&address, &own.cluster_id, security, GREETING_TIMEOUT)
+            .await
+            .then_some(address)
+    };
+    let running = Vec::from_iter(join_all(addresses.into_iter().map(earlier)).await.into_iter().flatten());
+    if running.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Start(format!(
+        "This cluster is too old for an upgrade node by node, and an earlier release still runs at {}. Nothing was converted. Stop all \
+             nodes, and then start all with this program. Or start this node with its former program again",
+        running.join(" and ")
+    )))
 }
 
 /// Refuses a hold that could not keep what it promises.

@@ -121,6 +121,7 @@ impl Foundation {
             security: &security,
             waiting: &view.waiting,
         };
+        super::earlier_release::check_conversion(&directory, &settings, &security).await?;
         let rebuilt = super::rebuild::if_needed(&mut directory, &newcomer).await?;
         let place = match (rebuilt, directory.identity()) {
             (Some(place), _) => place,
