@@ -13,13 +13,15 @@ const BY_ID: (usize, &str) = (100, "{find: 'c', filter: {_id: 1}}");
 const BY_USER: (usize, &str) = (100, "{find: 'c', filter: {user: 1}, sort: {at: -1}, limit: 10}");
 
 /// The statistics of commands that have run so many times, for a millisecond each.
-fn workload(commands: &[(usize, &'static str)]) -> Workload {
+fn workload(commands: &[(usize, &str)]) -> Workload {
     let (statistics, ended) = (ShapeStatistics::default(), MonoTime(Duration::ZERO));
     for (times, text) in commands {
         let body = protocol::literal::parse_document(text).expect("a command");
         let body = document::DocBuf::encode(&body).expect("encodes");
         let request = &Request { body, sequences: Vec::new(), more_to_come: false, exhaust_allowed: false };
-        let command = text[1..].split(':').next().expect("a name");
+        let names = ["find", "aggregate", "count", "findAndModify", "insert", "update", "delete"];
+        let command =
+            names.into_iter().find(|name| text.starts_with(&format!("{{{name}:"))).expect("a command");
         let (reply, offload, elapsed) = (&Reply::new(), &Default::default(), Duration::from_millis(1));
         for connection in 0..*times as u64 {
             statistics.record(&Execution {
@@ -49,7 +51,7 @@ fn sharded_by(field: &str) -> Layout {
     }
 }
 
-fn report(layout: Layout, commands: &[(usize, &'static str)]) -> Document {
+fn report(layout: Layout, commands: &[(usize, &str)]) -> Document {
     let mut analysis = Analysis::new(layout, &workload(commands));
     for id in 0..120 {
         let user = format!("u{}", id % 40);
@@ -61,7 +63,7 @@ fn report(layout: Layout, commands: &[(usize, &'static str)]) -> Document {
 }
 
 /// The suggested command, or else the summary.
-fn advice(layout: Layout, commands: &[(usize, &'static str)]) -> String {
+fn advice(layout: Layout, commands: &[(usize, &str)]) -> String {
     let report = report(layout, commands);
     let command = report.get_document("suggestion").and_then(|suggestion| suggestion.get_str("command"));
     command.or_else(|_| report.get_str("summary")).expect("has a summary").to_owned()
@@ -71,7 +73,7 @@ const TO_USER: &str = "psdb reshard shop.c --key '{user: 1}' --unique-ids";
 
 #[test]
 fn the_present_key_has_a_row_with_unique_ids_only_if_these_gain_something() {
-    let rows = |commands: &[(usize, &'static str)]| {
+    let rows = |commands: &[(usize, &str)]| {
         let report = report(sharded_by("user"), commands);
         let candidates = report.get_array("candidates").expect("listed").iter().filter_map(Bson::as_document);
         candidates.filter(|candidate| candidate.get_str("keyText").ok() == Some("{user: 1}")).count()
