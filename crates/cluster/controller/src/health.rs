@@ -271,8 +271,8 @@ impl HealthMonitor {
                 let outage = self.cluster.peers.outage(record.id).map(|outage| outage.duration);
                 picture.add(record, reply, outage, sightings);
             }
-            picture.confirm(Some(&held));
-            picture.groups = availability::groups(&picture, Some(&held));
+            picture.confirm(&held);
+            picture.groups = availability::groups(&picture, &held);
             let backups = BackupStatus::all(&catalog, &self.cluster.clock);
             let incomplete = IncompleteIndexes::of(&picture, cx);
             let others = [
@@ -374,8 +374,7 @@ impl<'c> Picture<'c> {
     }
 
     /// Counts a copy as up to date only if its own node says that it has what it has acknowledged.
-    fn confirm(&mut self, held: Option<&BTreeMap<ReplicaId, LogIndex>>) {
-        let Some(held) = held else { return };
+    fn confirm(&mut self, held: &BTreeMap<ReplicaId, LogIndex>) {
         for (_, primary) in self.primaries.values_mut() {
             if let Some((witness, _, is_current)) = &mut primary.witness {
                 *is_current &= held.contains_key(witness);

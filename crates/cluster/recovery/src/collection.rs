@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use base::{Code, Error, IndexId, ShardId};
-use catalog::{CollectionRecord, Failure, IndexState, ReshardOutcome, ShardPlacement};
+use catalog::{CollectionRecord, Failure, IndexSpec, IndexState, ReshardOutcome, ShardPlacement};
 use document::{HashRange, ShardKey};
 use query::state::{ShardIndex, ShardState};
 
@@ -104,13 +104,18 @@ fn replace(record: &mut CollectionRecord, old: &[ShardId], new: Vec<ShardPlaceme
     shards.sort_by_key(|placement| placement.hashes.first);
 }
 
+/// A recovered cluster begins at the newest version, so no rise of the version would drop an obsolete index.
+fn is_kept(spec: &IndexSpec, state: IndexState) -> bool {
+    state.is_live() && !spec.is_obsolete()
+}
+
 /// The state with which a shard continues. It has only indexes whose entries in the copy can be used.
 pub(crate) fn shard_state(
     record: &CollectionRecord,
     placement: &ShardPlacement,
     copy: Option<&ShardCopy>,
 ) -> ShardState {
-    let live = record.indexes.iter().filter(|(spec, state)| spec.id != IndexId(0) && state.is_live());
+    let live = record.indexes.iter().filter(|(spec, state)| spec.id != IndexId(0) && is_kept(spec, *state));
     let intact = copy.filter(|copy| copy.damage.is_none()).and_then(|copy| copy.state.as_ref());
     let mut state = intact.cloned().unwrap_or_else(|| ShardState::new(record.id, placement.since));
     let indexes = live.filter_map(|(spec, _)| match copy {
@@ -134,7 +139,7 @@ pub(crate) fn shard_state(
 
 /// Forgets dropped indexes, and lets the cluster build those that some shard lacks.
 pub(crate) fn settle_indexes(record: &mut CollectionRecord, states: &[ShardState], losses: &mut Vec<Loss>) {
-    record.indexes.retain(|(_, state)| state.is_live());
+    record.indexes.retain(|(spec, state)| is_kept(spec, *state));
     record.failures.clear();
     record.built.clear();
     for (spec, state) in record.indexes.iter_mut().filter(|(spec, _)| spec.id != IndexId(0)) {
@@ -144,5 +149,30 @@ pub(crate) fn settle_indexes(record: &mut CollectionRecord, states: &[ShardState
             *state = IndexState::Building;
             losses.push(Loss::IndexIncomplete(record.namespace.clone(), spec.name.clone()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{CollectionId, Epoch, Namespace, ShardId};
+    use catalog::{KeyKind, ShardMap};
+    use document::HashRange;
+
+    use super::*;
+
+    #[test]
+    fn the_vector_index_of_an_earlier_release_is_not_recovered() {
+        let (namespace, epoch) = (Namespace::new("shop", "books").expect("valid"), Epoch(1));
+        let placement = ShardPlacement::new(ShardId(100), HashRange::WHOLE, Vec::new(), epoch);
+        let shards = vec![placement.clone()];
+        let mut record = CollectionRecord::new(CollectionId(1), namespace, ShardMap { epoch, shards });
+        for (id, kind) in [(1, KeyKind::Vector), (2, KeyKind::Ascending)] {
+            let spec = IndexSpec::new(vec![("plot".to_owned(), kind)], false);
+            record.indexes.push((IndexSpec { id: IndexId(id), ..spec }, IndexState::Ready));
+        }
+        let state = shard_state(&record, &placement, None);
+        assert_eq!(Vec::from_iter(state.indexes.iter().map(|index| index.spec.id)), [IndexId(2)]);
+        settle_indexes(&mut record, &[state], &mut Vec::new());
+        assert_eq!(Vec::from_iter(record.indexes.iter().map(|(spec, _)| spec.id)), [IndexId(0), IndexId(2)]);
     }
 }

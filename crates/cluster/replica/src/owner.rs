@@ -291,7 +291,7 @@ impl<M: StateMachine> Owner<M> {
         {
             self.drive()?;
         }
-        if self.role.leader_mut().is_some_and(|leader| leader.ends_idling(&self.core)) {
+        if self.role.leader_mut().is_some_and(|leader| leader.take_quiesce_due(&self.core)) {
             self.send_messages(self.core.quiesce_messages());
             self.core.quiesce();
         }
@@ -412,6 +412,7 @@ impl<M: StateMachine> Owner<M> {
         self.replication.catch_ups.evict_applied(core, self.role.held_witness(), applied);
     }
 
+    /// Call it after steps of the group, and before the state of the role is used.
     fn update_role(&mut self) {
         if self.role.update(&mut self.core, &self.replication.catch_ups, &mut self.lost_overlay) {
             self.keeping.end_term();

@@ -21,8 +21,8 @@ use futures::future::join_all;
 use query::change_log::{HistoryRead, Selection, TrimLimits};
 use shard::client::ShardCall;
 
-use crate::History;
 use crate::collections::{Journal, side_name};
+use crate::history::History;
 use crate::sight::Sight;
 use crate::tally::may_be_wide;
 

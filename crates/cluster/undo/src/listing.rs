@@ -11,7 +11,7 @@ use cluster::command::history::Choice;
 use coordinator::changes::Losses;
 use query::change_log::{HistoryRead, Selection};
 
-use crate::History;
+use crate::history::History;
 use crate::loops::Folder;
 use crate::shown::{Dates, events_from, timestamp};
 use crate::sight::Sight;

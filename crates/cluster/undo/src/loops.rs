@@ -17,7 +17,7 @@ use cluster::command::history::LoopId;
 use coordinator::changes::PastEvent;
 use query::change_log::{HistoryRead, Selection};
 
-use crate::History;
+use crate::history::History;
 use crate::shown::{Dates, events_from, long};
 use crate::sight::Sight;
 use crate::tally::{Tallies, Tally};

@@ -10,7 +10,7 @@ use cluster::command::history::{Choice, Moment};
 use coordinator::changes::PastEvent;
 use query::change_log::{HistoryRead, Selection};
 
-use crate::History;
+use crate::history::History;
 use crate::shown::{Dates, events_from};
 use crate::sight::Sight;
 

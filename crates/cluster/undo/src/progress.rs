@@ -16,8 +16,8 @@ use cluster::OperationContext;
 use cluster::command::Scope;
 use document::DocBuf;
 
-use crate::History;
 use crate::documents::Goal;
+use crate::history::History;
 use crate::shown::{Dates, events_from, long};
 
 /// How often a record is renewed.

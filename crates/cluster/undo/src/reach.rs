@@ -13,7 +13,7 @@ use cluster::resolve::sole_shard;
 use futures::future::join_all;
 use query::change_log::LogId;
 
-use crate::History;
+use crate::history::History;
 use crate::shown::Dates;
 use crate::sight::Sight;
 

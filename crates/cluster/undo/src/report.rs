@@ -10,8 +10,9 @@ use bson::{Bson, Document, doc};
 use document::DocBuf;
 use document::edit::{Edit, EditKind};
 
-use crate::documents::{Forecast, Remedy, Step, id_of};
 use crate::shown::{Dates, LISTED_BYTES_MAX, long};
+use crate::steps::forecast::Forecast;
+use crate::steps::step::{Remedy, Step, id_of};
 
 const EXAMPLES_MAX: usize = 5;
 /// Most fields of an example.

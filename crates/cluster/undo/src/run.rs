@@ -16,14 +16,16 @@ use cluster::command::history::{Choice, UndoCommand};
 use document::DocBuf;
 use futures::FutureExt;
 
-use crate::History;
 use crate::collections::{Arrangement, Journal};
-use crate::documents::{Forecast, Goal, Missing, OF_TRANSACTIONS, Terms};
+use crate::documents::{Goal, Missing, Terms};
+use crate::history::History;
 use crate::repeats::{self, OpenRun};
 use crate::report::Report;
 use crate::running::Running;
 use crate::shown::{Dates, long, timestamp};
 use crate::sight::Sight;
+use crate::steps::entry::OF_TRANSACTIONS;
+use crate::steps::forecast::Forecast;
 use crate::survey::{Chooser, Survey, history_lost};
 
 /// Most statements that a reply describes.

@@ -11,7 +11,7 @@ use bson::Document;
 use cluster::command::history::Choice;
 use cluster::{ClientRequest, OperationContext};
 
-use crate::History;
+use crate::history::History;
 use crate::shown::{Dates, time_in};
 use crate::sight::Sight;
 use crate::survey::{Chooser, Survey};

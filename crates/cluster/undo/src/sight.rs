@@ -10,7 +10,7 @@ use cluster::OperationContext;
 use cluster::command::Scope;
 use coordinator::changes::{Horizons, Losses, PastEvent, Watched};
 
-use crate::History;
+use crate::history::History;
 
 /// What a client needs to see the statements of a collection, with their authors and values.
 const SEE: ActionSet = actions("find psdbHistory");

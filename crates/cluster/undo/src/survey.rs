@@ -14,11 +14,11 @@ use cluster::command::history::{Choice, UndoCommand};
 use coordinator::changes::{Losses, PastEvent, PastReader, Watched};
 use query::change_log::{Change, HistoryRead, Past, Selection};
 
-use crate::History;
-use crate::documents::{Reads, UnitId};
+use crate::history::History;
 use crate::loops::Members;
 use crate::shown::{Dates, events_from};
 use crate::sight::Sight;
+use crate::steps::entry::{Reads, UnitId};
 use crate::tally::{Counts, Tallies, may_be_wide};
 
 /// Most transactions that one undo takes back.

@@ -16,7 +16,7 @@ use document::edit::{Edit, EditKind};
 use document::{Collation, DocBuf, RawDoc, Value};
 use query::change_log::{Change, Event, HistoryRead, LoggedEvent, Past, Selection};
 
-use crate::History;
+use crate::history::History;
 use crate::listing::gaps;
 use crate::shown::{Dates, LISTED_BYTES_MAX, events_from};
 

@@ -27,8 +27,7 @@ use crate::warnings::Warnings;
 
 /// How long a node listens before it serves an empty cluster. Members call at least every 200 ms.
 const LISTEN_BEFORE_SERVING: Duration = Duration::from_millis(300);
-/// How long it listens before its first write. Programs of cluster version 3 call every 500 to 1,000 ms, but a first
-/// start must not take a second.
+/// How long it listens before its first write. A busy member may call late, but a first start must not take a second.
 const LISTEN_BEFORE_WRITING: Duration = Duration::from_millis(750);
 /// How long a node that was called waits to be told an address of the callers.
 const ADDRESS_WAIT: Duration = Duration::from_secs(5);

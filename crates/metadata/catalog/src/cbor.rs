@@ -5,7 +5,7 @@
 //! date.
 
 use base::limits::PEER_NESTING_MAX;
-use bson::Document;
+
 use document::validate::validate_nested;
 use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode, Encoder};
@@ -26,21 +26,16 @@ struct Wrapped<T> {
 struct Message {
     #[cbor(n(0), with = "minicbor::bytes")]
     content: Vec<u8>,
-    /// An empty document in messages about a collection. Programs of version 1 expect it there.
-    #[cbor(n(1), with = "document::cbor")]
-    options: Option<Document>,
 }
 
 // These are not generic, so that the crate which sends messages does not compile the decoders of all records again.
 impl Message {
     fn of_command(v: &Command) -> Message {
-        let options = matches!(v, Command::CreateCollection { .. }).then(Document::new);
-        Message { content: document::record::to_vec(&Wrapped { v }), options }
+        Message { content: document::record::to_vec(&Wrapped { v }) }
     }
 
     fn of_reply(v: &Reply) -> Message {
-        let options = matches!(v, Reply::Collection(_)).then(Document::new);
-        Message { content: document::record::to_vec(&Wrapped { v }), options }
+        Message { content: document::record::to_vec(&Wrapped { v }) }
     }
 
     fn into_command(self) -> Result<Command, minicbor::decode::Error> {

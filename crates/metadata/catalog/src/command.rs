@@ -206,8 +206,8 @@ pub enum Command {
         key_seen: Option<Vec<String>>,
     },
     /// Changes the number of replicas of each shard. Fails with `BadValue` (2) if it is out of range, and with `WriteConflict` if
-    /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas. From the cluster's version 25 on,
-    /// it also gives witnesses to an upgraded cluster, even if the number stays.
+    /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas. It
+    /// also gives witnesses to an upgraded cluster, even if the number stays.
     SetReplicationFactor {
         /// The new number.
         factor: u32,
@@ -266,8 +266,7 @@ pub enum Command {
         cancels_seen: u32,
     },
     /// Replaces a damaged replica by a new one on the same node, which starts as a learner. Has no effect if the replica is
-    /// not placed any more. Fails with `ShardNotFound`, and with `IllegalOperation` for a shard's only replica. Since the
-    /// cluster's version 4.
+    /// not placed any more. Fails with `ShardNotFound`, and with `IllegalOperation` for a shard's only replica.
     ReplaceReplica {
         /// The shard.
         shard: ShardId,
@@ -435,8 +434,7 @@ pub enum Command {
         /// All of them.
         indexes: Vec<SearchIndexRecord>,
     },
-    /// Drops all collections and views of a database. Fails with `WriteConflict` as `CreateCollection` does. This command and
-    /// those below need the cluster's version 6.
+    /// Drops all collections and views of a database. Fails with `WriteConflict` as `CreateCollection` does.
     DropDatabase {
         /// The database.
         database: String,

@@ -44,7 +44,7 @@ pub struct Event {
     /// The document before the change, if its collection keeps images.
     #[n(2)]
     pub before: Option<DocBuf>,
-    /// Its statement, if the cluster keeps a history. Since the cluster's version 19, as `past`.
+    /// Its statement, if the cluster keeps a history.
     #[n(3)]
     pub stamp: Option<Stamp>,
     /// What it has overwritten, unless `before` has that.

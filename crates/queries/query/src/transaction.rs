@@ -167,8 +167,7 @@ pub struct DocumentChange {
     /// The new version. `None` if it is deleted.
     #[n(2)]
     pub document: Option<DocBuf>,
-    /// `Some` if the transaction only depends on this version: it is checked and locked, but not written, and `document` is `None`. From
-    /// cluster version 12 on.
+    /// `Some` if the transaction only depends on this version: it is checked and locked, but not written, and `document` is `None`.
     #[n(3)]
     pub kept: Option<()>,
 }
@@ -226,8 +225,7 @@ pub enum RetriedOutcome {
     /// It updated the document, and returned this one.
     #[n(1)]
     Updated(#[n(0)] Option<DocBuf>),
-    /// It inserted a document because none matched: a document with only its `_id`, and the one that it returned. From cluster
-    /// version 3 on.
+    /// It inserted a document because none matched: a document with only its `_id`, and the one that it returned.
     #[n(2)]
     Upserted(#[n(0)] DocBuf, #[n(1)] Option<DocBuf>),
     /// Each statement has an outcome of its own, which only its shard records.

@@ -50,8 +50,7 @@ pub struct UpdateStatement {
     /// The `_id` for the document of an upsert that has none. Without it, the node that inserts the document makes one.
     #[cbor(n(5), with = "document::cbor")]
     pub new_id: Option<bson::Bson>,
-    /// The code with which a transaction has failed to move its document. The shard records that as the outcome. Since the cluster's
-    /// version 16.
+    /// The code with which a transaction has failed to move its document. The shard records that as the outcome.
     #[n(6)]
     pub failed_move: Option<i32>,
 }

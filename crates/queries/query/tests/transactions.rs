@@ -61,7 +61,6 @@ pub(crate) fn step(
         id: id(number),
         step,
         changes,
-        stores_apart: true,
     };
     shard.run(&ShardCommand::Transaction(Box::new(command))).reply
 }
@@ -146,7 +145,7 @@ fn nobody_else_writes_what_a_prepared_transaction_will_write() {
 #[test]
 fn the_steps_of_a_transaction_do_not_write_the_definition_of_the_shard_again() {
     let mut shard = shard_with(&[]);
-    let mut run = |number: i32, step, stores_apart| {
+    let mut run = |number: i32, step| {
         let written = changes(&shard, &[(number, Some(doc! { "_id": number, "a": number }))]);
         let (id, changes) = (id(number.into()), Some(written));
         let command = TransactionCommand {
@@ -155,24 +154,17 @@ fn the_steps_of_a_transaction_do_not_write_the_definition_of_the_shard_again() {
             id,
             step,
             changes,
-            stores_apart,
+
             settled: Vec::new(),
         };
         let batch = shard.run(&ShardCommand::Transaction(Box::new(command))).batch;
         shard.forget();
         (batch.last_write(query::encoding::STATE_KEY).is_some(), shard.state().prepared.len())
     };
-    assert_eq!(run(1, OTHERS, false), (true, 1), "older programs look for transactions in the state");
-    assert_eq!(run(2, OTHERS, true), (true, 2), "they are moved out of it");
-    assert_eq!(
-        run(3, OTHERS, false),
-        (false, 3),
-        "a node that does not know the cluster's version yet follows"
-    );
-    assert_eq!(
-        run(1, TransactionStep::Resolve(Some(Timestamp::from_millis(1_700_000_100_000))), true),
-        (false, 2)
-    );
+    assert_eq!(run(1, OTHERS), (true, 1), "the state notes that transactions are stored apart");
+    assert_eq!(run(2, OTHERS), (false, 2));
+    assert_eq!(run(3, OTHERS), (false, 3));
+    assert_eq!(run(1, TransactionStep::Resolve(Some(Timestamp::from_millis(1_700_000_100_000)))), (false, 2));
     assert_eq!(run(4, TransactionStep::Commit(vec![ANCHOR]), true), (false, 2));
     assert_eq!(run(4, TransactionStep::Forget, true), (false, 2));
 }

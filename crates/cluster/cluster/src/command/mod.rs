@@ -315,7 +315,7 @@ pub struct ScanCommand {
     /// Which documents to read, and what to return of them.
     #[n(1)]
     pub read: Box<ReadSpec>,
-    /// Always empty. The last release cannot read the command without this field.
+    /// Sent empty, because the last release requires the field. That release fills it until it knows the cluster's version, and is refused.
     #[cbor(n(2), with = "document::cbor")]
     pub pipeline: Vec<Bson>,
     /// Whether to return the sort key of each document. The router merges the results of several shards by them.

@@ -118,8 +118,7 @@ pub struct PrimaryReport {
     /// Their bytes.
     #[n(5)]
     pub bytes: u64,
-    /// The copies that are up to date, each with its node and the last committed entry that it has acknowledged. Since
-    /// the cluster's version 4.
+    /// The copies that are up to date, each with its node and the last committed entry that it has acknowledged.
     #[n(6)]
     pub acknowledged: Option<Vec<(ReplicaId, NodeId, LogIndex)>>,
     /// The witness among the voters, its node, and whether it is up to date.

@@ -122,7 +122,7 @@ impl Group<'_> {
 /// Judges all groups. `running` has the replicas that the nodes say they have.
 pub(super) fn groups<'c>(
     picture: &Picture<'c>,
-    running: Option<&BTreeMap<ReplicaId, LogIndex>>,
+    running: &BTreeMap<ReplicaId, LogIndex>,
 ) -> BTreeMap<ShardId, Group<'c>> {
     let catalog = picture.catalog;
     let mut all =
@@ -147,7 +147,7 @@ pub(super) fn groups<'c>(
 
 fn judge<'c>(
     picture: &Picture<'c>,
-    running: Option<&BTreeMap<ReplicaId, LogIndex>>,
+    running: &BTreeMap<ReplicaId, LogIndex>,
     shard: ShardId,
     record: Option<&'c CollectionRecord>,
     role: GroupRole,
@@ -163,8 +163,7 @@ fn judge<'c>(
         }
     };
     let is_up = |node: NodeId| picture.report(node).is_some() && !picture.damaged.contains(&(shard, node));
-    let is_absent =
-        |replica: &ReplicaPlacement| running.is_some_and(|running| !running.contains_key(&replica.replica));
+    let is_absent = |replica: &ReplicaPlacement| !running.contains_key(&replica.replica);
     // A leaving replica votes until a leader removes it, and may never have got a copy.
     let leaving = match picture.catalog.placement(shard) {
         Some((_, shard)) => &shard.leaving,

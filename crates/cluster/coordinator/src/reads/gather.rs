@@ -216,6 +216,7 @@ impl Gather {
 
     /// The read of only the documents in a range of hashes. Its route must name no unique keys.
     pub(super) fn of_hashes(mut self, hashes: HashRange) -> Gather {
+        assert!(matches!(self.selection, Selection::Filter), "a read by unique keys has no range of hashes");
         self.selection = Selection::Chunk;
         let owner = Part::whole(RouteTarget::of_primary(owner_of(&self.record, hashes.first)));
         self.parts =

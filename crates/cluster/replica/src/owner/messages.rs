@@ -47,7 +47,7 @@ impl<M: StateMachine> Owner<M> {
         }
         core.trace(|| Event::received(&message));
         if M::IS_WITNESS {
-            self.retained.note_lagging_copy(core, role, &message);
+            self.retained.note_floor_and_lag(core, role, &message);
         } else if kind == MessageType::MsgHeartbeat && message.term >= core.group.term().get() {
             self.keeping.note_need(core, &message);
         }

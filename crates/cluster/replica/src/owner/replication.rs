@@ -1,7 +1,7 @@
 //! What a replica knows of the members that it sends to: their catch-ups, snapshots, read leases and disks.
 //!
 //! Nearly all of this begins while the replica leads. It is no part of the `Leader`, because it does not end with the term: leases and
-//! snapshots outlast the term, and the other parts notice its end at their next use.
+//! snapshots outlast the term, a backlog ends with the member's next response, and the state of disks with the next tick.
 
 pub(crate) mod backlog;
 pub(crate) mod catch_up;

@@ -66,8 +66,8 @@ impl<M: StateMachine> Role<M> {
         }
     }
 
-    /// Takes over the role that the group has by now. Call it after steps of the group and before the role's state is used.
-    /// Returns whether a term as leader has ended.
+    /// Takes over the role that the group has by now. Returns whether a term as leader has ended. Only `Owner::update_role` calls it.
+    #[must_use]
     pub(crate) fn update(
         &mut self,
         core: &mut Core,

@@ -173,7 +173,6 @@ async fn an_orphaned_prepare_is_aborted_although_the_hybrid_clock_is_ahead() {
             retried: None,
             events: None,
         }),
-        stores_apart: true,
     };
     shard.write(ShardCommand::Transaction(Box::new(prepare))).await.expect("prepares");
     assert_eq!(node.insert([doc! { "_id": 2, "n": 1 }]).await.n, 1, "it waits for the abort");

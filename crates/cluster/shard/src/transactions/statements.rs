@@ -327,7 +327,7 @@ impl Participant {
             id,
             step,
             changes,
-            stores_apart: true,
+
             settled: cx.at.writes().map(|writes| writes.settled()).unwrap_or_default(),
         };
         let shard = self.cluster.replicas.shard_of(shard_ref)?;

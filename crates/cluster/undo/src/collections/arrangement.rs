@@ -20,8 +20,8 @@ use super::merge::{copies_validator, is_side_name, side_name};
 use super::names::{self, Obstacle, Plan, Reason, Rules, Subject};
 use super::trace::{Trace, traces};
 use super::usage::Usages;
-use crate::History;
 use crate::documents::Pages;
+use crate::history::History;
 use crate::report::{Conflict, Report, WITHHELD};
 use crate::survey::{Chooser, Survey};
 

@@ -14,8 +14,10 @@ use query::change_log::HistoryRead;
 use super::Arrangement;
 use super::clashes::{Claims, Side};
 use super::journal::Object;
-use crate::documents::{Forecast, Pages, UnitId, id_key};
+use crate::documents::{Pages, id_key};
 use crate::shown::events_from;
+use crate::steps::entry::UnitId;
+use crate::steps::forecast::Forecast;
 use crate::survey::Survey;
 
 /// About the memory that a write takes besides its key.

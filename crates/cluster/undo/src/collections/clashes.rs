@@ -17,9 +17,10 @@ use minicbor::{Decode, Encode};
 use query::change_log::{Change, HistoryRead};
 
 use super::usage::is_merge;
-use crate::History;
-use crate::documents::{Forecast, Pages, id_key};
+use crate::documents::{Pages, id_key};
+use crate::history::History;
 use crate::spool::{Keyed, Spool, Spooled};
+use crate::steps::forecast::Forecast;
 use crate::survey::{Chooser, undo_of};
 
 /// The bytes at the start of a claim's key that stand for the index and its key.

@@ -11,7 +11,7 @@ use query::change_log::Selection;
 
 use super::journal::{Alteration, Entry, Journal, Move, Object};
 use super::trace::{Trace, traces};
-use crate::History;
+use crate::history::History;
 use crate::shown::Dates;
 use crate::sight::Sight;
 use crate::survey::Chooser;

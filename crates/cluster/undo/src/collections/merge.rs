@@ -18,9 +18,10 @@ use document::key::wide_hash;
 use futures::FutureExt;
 
 use super::clashes::{Claims, Clashes, Side, TargetPast, Verdict};
-use crate::History;
-use crate::documents::{EXPIRED, Expiry, Forecast, Pages};
+use crate::documents::{EXPIRED, Expiry, Pages};
+use crate::history::History;
 use crate::report::{Conflict, Report};
+use crate::steps::forecast::Forecast;
 
 /// Most documents that a preview remembers as not copied. The preview of the next merge may list false conflicts with further ones.
 const LEFT_MAX: usize = 100_000;

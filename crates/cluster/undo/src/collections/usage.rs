@@ -20,7 +20,7 @@ use document::{RawDoc, diff};
 use query::change_log::{Change, Event, HistoryRead, Selection};
 
 use super::trace::Cause;
-use crate::documents::UnitId;
+use crate::steps::entry::UnitId;
 use crate::survey::{Chooser, undo_of};
 
 /// What the shape of a merge's inserts has in place of the chosen statements.

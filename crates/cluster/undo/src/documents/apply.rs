@@ -16,12 +16,12 @@ use super::groups::Groups;
 use super::pack::Pack;
 use super::plan::Plan;
 use super::rewrites::Rewrites;
-use super::step::{BATCH, Batcher, READ_BATCH, Remedy, Step};
 use super::stranded::Stranded;
 use super::writer::{Ends, Writer};
-use crate::History;
+use crate::history::History;
 use crate::report::{Conflict, Report, WITHHELD};
 use crate::spool::{Spool, Spooled};
+use crate::steps::step::{BATCH, Batcher, READ_BATCH, Remedy, Step};
 
 /// How the writes of an undo are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]

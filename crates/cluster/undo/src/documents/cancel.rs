@@ -12,10 +12,10 @@ use document::edit::{Edit, EditKind, held, value_of};
 use document::value::RawElement;
 use document::{DocBuf, RawDoc, diff};
 
-use super::entry::{Act, Origin, UnitId, Write};
 use super::paths::{child, inside, overlapping, overlaps};
-use super::values::fields;
 use crate::repeats::named_by;
+use crate::steps::entry::{Act, Origin, UnitId, Write};
+use crate::steps::values::fields;
 
 /// Most bytes that one walk takes for single fields, whose paths can be far larger than their document.
 const BYTES_MAX: usize = 64 * 1024 * 1024;

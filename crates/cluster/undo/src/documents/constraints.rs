@@ -21,14 +21,14 @@ use query::evaluate::{DocumentCheck, KeyCheck, ReservationAge};
 use shard::client::ShardCall;
 
 use super::expiry::{EXPIRED, Expiry};
-use super::forecast::Forecast;
 use super::goal::Goal;
 use super::groups::{Handover, takers};
 use super::pages::Pages;
 use super::rulings::Refusal;
-use super::step::{Batcher, Ordinal, READ_BATCH, Remedy, Step};
-use crate::History;
+use crate::history::History;
 use crate::spool::{Keyed, Spool, Spooled};
+use crate::steps::forecast::Forecast;
+use crate::steps::step::{Batcher, Ordinal, READ_BATCH, Remedy, Step};
 
 /// A unique key that a step frees or needs. Its key in the spool is its collection, its key in the index, and a [`SUFFIX_BYTES`].
 #[derive(Clone, Encode, Decode)]
@@ -324,7 +324,7 @@ impl<'a> Constraints<'a> {
         // In a snapshot, the question cancels no reservation of another write.
         let attempt = || async move {
             let catalog = cluster.catalog.now().await?;
-            let record = super::step::active(&catalog, record.id)?;
+            let record = crate::steps::step::active(&catalog, record.id)?;
             let again = || Error::new(Code::STALE_CONFIG, "there is no snapshot of the collection");
             let snapshot = transactions.begin_internal(cx, record).await?.ok_or_else(again)?;
             let call = |at| ShardCall::new(ShardRef::at(record, at), check.clone());

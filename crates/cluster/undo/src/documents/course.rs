@@ -9,13 +9,13 @@ use document::{DocBuf, EvalContext, diff};
 use query::change_log::Change;
 
 use super::cancel::{self, Remainder};
-use super::entry::{Act, Entry, Origin, Reads, Role, UnitId, Write};
 use super::judge::Judgement;
 use super::pending::Pending;
 use super::rulings::{Findings, Refusal, Rulings};
-use super::step::Remedy;
-use super::values::Balance;
 use crate::report::{Conflict, TRANSACTION, WITHHELD};
+use crate::steps::entry::{Act, Entry, Origin, Reads, Role, UnitId, Write};
+use crate::steps::step::Remedy;
+use crate::steps::values::Balance;
 
 /// Most bytes of the writes to a document.
 const WRITES_BYTES_MAX: usize = 128 * 1024 * 1024;

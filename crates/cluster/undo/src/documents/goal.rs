@@ -8,10 +8,10 @@ use cluster::command::history::UndoCommand;
 use coordinator::changes::PastEvent;
 use query::staged::Size;
 
-use super::entry::{Origin, Reads, Role, Source, UnitId};
 use super::removals::Missing;
 use super::rulings::Rulings;
 use crate::report::TRANSACTION;
+use crate::steps::entry::{Origin, Reads, Role, Source, UnitId};
 use crate::survey::{Chooser, Survey};
 use crate::tally::Counts;
 

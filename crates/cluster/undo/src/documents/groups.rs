@@ -8,10 +8,10 @@
 
 use std::collections::BTreeMap;
 
-use super::entry::UnitId;
-use super::step::{Ordinal, Remedy, Step};
 use super::stranded::{COPIES_MAX, with_key};
-use super::values::Scalar;
+use crate::steps::entry::UnitId;
+use crate::steps::step::{Ordinal, Remedy, Step};
+use crate::steps::values::Scalar;
 
 /// Each layer is a command of its own, so a longer chain of keys is cut by a step that vacates.
 const LAYERS_MAX: u16 = 400;

@@ -9,12 +9,12 @@ use std::rc::Rc;
 
 use document::edit::EditKind;
 
-use super::entry::{Act, Reads, Role, UnitId, Write};
 use super::paths::{self, inside, overlapping, overlaps};
 use super::removals::is_by;
 use super::rulings::{Findings, Refusal, Rulings};
-use super::values::{Balance, Scalar, Slot, by_slot};
 use crate::report::{Conflict, REWRITTEN, TRANSACTION, WITHHELD};
+use crate::steps::entry::{Act, Reads, Role, UnitId, Write};
+use crate::steps::values::{Balance, Scalar, Slot, by_slot};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
 const ROUNDS_MAX: usize = 16;

@@ -9,10 +9,10 @@ use cluster::command::{FindCommand, ReadSpec};
 use document::{Collation, DocBuf, DocWriter, EvalContext, edit};
 use futures::FutureExt;
 
-use super::forecast::Forecast;
 use super::pages::{Pages, id_key};
-use super::step::{Ordinal, Remedy, Step, active};
-use crate::History;
+use crate::history::History;
+use crate::steps::forecast::Forecast;
+use crate::steps::step::{Ordinal, Remedy, Step, active};
 
 /// Gets a step with the current version of its document, and the one that the step leaves.
 pub(super) type Visit<'a> = &'a mut (dyn FnMut(&Step, Option<&DocBuf>, Option<&DocBuf>) -> Result<()> + Send);

@@ -8,10 +8,6 @@
 //!    has not seen. `rewrites` finds those that have left the values as they were.
 
 mod paths;
-mod entry;
-mod values;
-mod step;
-mod forecast;
 mod pages;
 
 mod stranded;
@@ -49,18 +45,15 @@ use futures::FutureExt;
 use query::staged::Size;
 
 use self::apply::Mode;
-pub(crate) use self::entry::{OF_TRANSACTIONS, Reads, UnitId};
 pub(crate) use self::expiry::{EXPIRED, Expiry};
-pub(crate) use self::forecast::Forecast;
 pub(crate) use self::goal::{Goal, Terms};
 pub(crate) use self::pages::{Pages, id_key};
 pub(crate) use self::removals::{Missing, Vicinity};
-use self::step::BATCH;
-pub(crate) use self::step::{Remedy, Step, id_of};
 pub(crate) use self::stranded::COPIES_MAX;
-use crate::History;
+use crate::history::History;
 use crate::report::Report;
 use crate::shown::Dates;
+use crate::steps::step::BATCH;
 use crate::survey;
 use coordinator::ConflictRetries;
 

@@ -13,11 +13,11 @@ use futures::FutureExt;
 
 use super::groups::Groups;
 use super::rewrites::Rewrites;
-use super::step::{BATCH, Batcher, Ordinal, READ_BATCH, Remedy, Step};
 use super::writer::Writer;
-use crate::History;
+use crate::history::History;
 use crate::report::{Conflict, TRANSACTION};
 use crate::spool::{Spool, Spooled};
+use crate::steps::step::{BATCH, Batcher, Ordinal, READ_BATCH, Remedy, Step};
 
 /// The steps that one transaction of an undo writes.
 pub(super) struct Pack<'a> {

@@ -14,8 +14,8 @@ use cluster::retry::{Retries, unavailable};
 use document::DocBuf;
 use futures::FutureExt;
 
-use super::forecast::Forecast;
-use crate::History;
+use crate::history::History;
+use crate::steps::forecast::Forecast;
 
 /// Reads a collection shard by shard. The *place* of a document is its shard's position and its key, so places ascend.
 pub(crate) struct Pages<'a> {
@@ -100,6 +100,6 @@ impl<'a> Pages<'a> {
 }
 
 pub(crate) fn id_key(document: &DocBuf) -> Result<Vec<u8>> {
-    super::step::id_key(document)
+    crate::steps::step::id_key(document)
         .ok_or_else(|| Error::new(Code::INTERNAL_ERROR, "a stored document has no _id"))
 }

@@ -13,14 +13,14 @@ use document::{DocBuf, DocWriter};
 use query::change_log::{Change, Event, HistoryRead};
 
 use super::course::{Course, Outcome};
-use super::entry::{Entry, Origin, Role};
 use super::goal::Goal;
 use super::groups::Groups;
 use super::rulings::{Findings, Rulings};
-use super::step::{Ordinal, Step};
-use crate::History;
+use crate::history::History;
 use crate::shown::events_from;
 use crate::spool::{Keyed, Spool};
+use crate::steps::entry::{Entry, Origin, Role};
+use crate::steps::step::{Ordinal, Step};
 
 /// The bits of the filter for each chosen event, and the most that it has.
 const FILTER_BITS: u64 = 16;

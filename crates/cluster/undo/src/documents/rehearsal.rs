@@ -10,8 +10,8 @@ use super::constraints::{Constraints, expiries, has_validator, unique_indexes};
 use super::goal::Goal;
 use super::groups::Groups;
 use super::plan::Plan;
-use super::step::{READ_BATCH, Remedy};
-use crate::History;
+use crate::history::History;
+use crate::steps::step::{READ_BATCH, Remedy};
 
 /// A pass follows whole chains of transactions or of keys. Only a chain that alternates between them takes more passes.
 const PASSES_MAX: usize = 100;

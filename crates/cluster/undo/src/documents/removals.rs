@@ -14,11 +14,11 @@ use cluster::OperationContext;
 use coordinator::changes::{PastEvent, Watched};
 use query::change_log::{Change, HistoryRead, Selection};
 
-use super::entry::Act;
 use super::stranded::{COPIES_MAX, Stranded};
 use super::transfers::{Transfers, is_insert};
-use super::values::{Balance, Scalar, Slot, by_slot};
-use crate::History;
+use crate::history::History;
+use crate::steps::entry::Act;
+use crate::steps::values::{Balance, Scalar, Slot, by_slot};
 use crate::survey::{Chooser, undo_of};
 
 /// Most losses, and most copied values, that a search remembers.

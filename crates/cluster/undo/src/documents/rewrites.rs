@@ -16,17 +16,17 @@ use document::DocBuf;
 use document::edit::EditKind;
 use query::change_log::{Change, Event, HistoryRead, LoggedEvent};
 
-use super::entry::Act;
 use super::goal::Goal;
 use super::paths::{field, overlapping, overlaps};
 use super::plan::{KeyFilter, Plan, lasting_key, only_id};
 use super::removals::is_by;
-use super::step::{BATCH, Batcher, Ordinal, Remedy, Step, are_independent, id_key};
 use super::stranded::Stranded;
-use super::values::Balance;
 use super::writer::Writer;
-use crate::History;
+use crate::history::History;
 use crate::report::{Conflict, REWRITTEN, Report};
+use crate::steps::entry::Act;
+use crate::steps::step::{BATCH, Batcher, Ordinal, Remedy, Step, are_independent, id_key};
+use crate::steps::values::Balance;
 
 /// About the memory of a [`Rewrite`] without its paths and acts.
 const REWRITE_BYTES: usize = 256;

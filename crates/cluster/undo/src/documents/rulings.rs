@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::Timestamp;
 use document::edit::Edit;
 
-use super::entry::{Act, UnitId};
-use super::step::Ordinal;
 use super::stranded::{Stranded, with_key};
 use crate::report::{Conflict, TRANSACTION};
+use crate::steps::entry::{Act, UnitId};
+use crate::steps::step::Ordinal;
 
 /// About the memory of an entry of these sets and maps.
 const ITEM_BYTES: usize = 64;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::values::{Balance, Scalar};
+use crate::steps::values::{Balance, Scalar};
 
 /// With more stranded values than these, any value counts as one.
 const STRANDED_MAX: usize = 1_000_000;

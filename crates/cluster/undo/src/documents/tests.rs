@@ -10,10 +10,10 @@ use proptest::prelude::*;
 use query::change_log::{Change, Event, Past};
 
 use super::course::{Course, Outcome};
-use super::entry::{Entry, Origin, Reads, Role, Source};
 use super::rulings::{Findings, Rulings};
-use super::step::Remedy;
 use crate::report::Conflict;
+use crate::steps::entry::{Entry, Origin, Reads, Role, Source};
+use crate::steps::step::Remedy;
 
 const FIELDS: [&str; 3] = ["a", "b", "c"];
 

@@ -12,8 +12,8 @@ use coordinator::changes::PastEvent;
 use document::edit::EditKind;
 use document::key::hash;
 
-use super::entry::Act;
-use super::values::{Balance, cancel_out};
+use crate::steps::entry::Act;
+use crate::steps::values::{Balance, cancel_out};
 use crate::survey::undos_of;
 
 /// Most debits, and most accounts, that it remembers, and about the memory of each.

@@ -11,9 +11,9 @@ use document::edit::Edit;
 use document::{Collation, RawDoc};
 use futures::FutureExt;
 
-use super::step::{Remedy, Step, active};
-use crate::History;
+use crate::history::History;
 use crate::report::Conflict;
+use crate::steps::step::{Remedy, Step, active};
 
 /// Steps that have ended. Those with a conflict were not written.
 pub(super) type Ends = Vec<(Step, Option<Conflict>)>;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
+use base::versions::{ClusterVersion, Feature, SUPPORTED};
 use base::{BootId, NodeId};
 use catalog::settings::CHANGE_LOG_ENABLED;
 use catalog::{NodeFacts, SettingChange};
@@ -21,6 +21,7 @@ use super::parts::CATALOG_CHECK_INTERVAL;
 use crate::certificates::{self, Certificates};
 use crate::logging::RecentLog;
 use crate::runtime::spawn;
+use crate::warnings::Warnings;
 use crate::{audit, secret_files, setup, surroundings};
 
 /// Interval for removing idle cursors.
@@ -68,6 +69,12 @@ pub(super) fn start(
     tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::reopen_on_signals(log))));
     tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::watch(log, ground.warnings.clone()))));
     tasks.extend(ground.settings.no_change_log.then(|| spawn(turn_change_log_off(router.clone()))));
+    tasks.extend(
+        ground
+            .settings
+            .held_version()
+            .map(|held| spawn(warn_of_hold(held, host.clone(), ground.warnings.clone()))),
+    );
     if !ground.settings.auth && !ground.settings.is_initialising {
         tasks.push(spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
     }
@@ -164,6 +171,21 @@ async fn watch_peers(host: Host, network: Network) {
             }
         }
     }
+}
+
+/// Reminds the operator of a hold. The start has checked it against this node's copy of the catalog, which may have been old.
+async fn warn_of_hold(held: ClusterVersion, host: Host, warnings: Arc<Warnings>) {
+    const SUBJECT: &str = "held version";
+    let reminder = format!(
+        "it holds the cluster at version {held}, without the features and protections of version {}. To finish the upgrade, which ends \
+         the way back, restart it without --hold-cluster-version",
+        SUPPORTED.max
+    );
+    warnings.set(SUBJECT, reminder);
+    while host.catalog_state().is_none_or(|catalog| held.raised_to(catalog.cluster().version).is_none()) {
+        tokio::time::sleep(SETTINGS_INTERVAL).await;
+    }
+    warnings.set(SUBJECT, super::earlier_release::no_way_back(held).to_string());
 }
 
 /// Updates the facts of this node in the catalog.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::ClusterVersion;
+use base::versions::{ClusterVersion, LAST_RELEASE};
 use futures::future::join_all;
 use rpc::Security;
 use storage::DataDirectory;
@@ -27,17 +27,16 @@ pub(super) async fn check_conversion(
     security: &Arc<Security>,
 ) -> Result<(), Failure> {
     let Some(own) = directory.identity() else { return Ok(()) };
-    if !conversion::is_needed(directory.path())? {
+    // Once the format is raised, there is no way back to preserve.
+    if !DataDirectory::has_earlier_format(directory.path())? {
         return Ok(());
     }
-    // The releases with a store of format 1 have no address book, and the last release may not have converted that store yet.
-    let catalog = storage::blocking(|| stopped::first_format_catalog(directory));
-    if catalog.as_ref().is_some_and(|catalog| !catalog.cluster().version.is_outdated()) {
-        return Ok(());
-    }
+
     if let Some(held) = settings.held_version() {
         return Err(no_way_back(held));
     }
+    // The releases of format 1 have no address book.
+    let catalog = storage::blocking(|| stopped::first_format_catalog(directory));
     let members =
         catalog.iter().flat_map(|catalog| catalog.nodes()).map(|node| (node.id, node.facts.peer.clone()));
     let known = address_book::load(directory).unwrap_or_default().into_iter().chain(members);
@@ -53,8 +52,9 @@ pub(super) async fn check_conversion(
         return Ok(());
     }
     Err(Failure::Start(format!(
-        "This cluster is too old for an upgrade node by node, and an earlier release still runs at {}. Nothing was converted. Stop all \
-             nodes, and then start all with this program. Or start this node with its former program again",
+        "This data directory is too old for an upgrade node by node, and an earlier release still runs at {}. Nothing was converted. Stop all \
+             nodes, and then start all with this program. Or start this node with its former program again. If the cluster is at version \
+         {LAST_RELEASE}, that program must first convert this node, which has missed the end of the last upgrade",
         running.join(" and ")
     )))
 }

@@ -198,11 +198,6 @@ impl Foundation {
         router.check_version(SUPPORTED).map_err(start_failure)?;
         if let Some(held) = self.settings.held_version() {
             router.check_version(self.settings.versions).map_err(|_| no_way_back(held))?;
-            self.warnings.set("held version", format!(
-                "it holds the cluster at version {held}, without the features and protections of version {}. To finish the upgrade, which \
-                 ends the way back, restart it without --hold-cluster-version",
-                SUPPORTED.max
-            ));
         }
         let known = router.node_name(place.identity.node_id).filter(|_| self.settings.is_named);
         match known.filter(|known| *known != self.settings.name) {

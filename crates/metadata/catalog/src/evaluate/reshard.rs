@@ -406,9 +406,6 @@ fn check_plan(record: &CollectionRecord, plan: &ReshardPlan, groups: &[ReshardGr
         if HashRange::join(plan.targets.iter().copied()) != Some(owned) {
             return refuse("the new shards must own the same hashes as the old ones");
         }
-        if sources.len() > 1 && record.placement_key().is_some() && plan.only_splits(record) {
-            return refuse("several splits under a placement key need all nodes to run this release");
-        }
     }
     let changes_all = plan.shard_key != record.shard_key || plan.options.is_some();
     if changes_all && sources.len() != shards.len() {

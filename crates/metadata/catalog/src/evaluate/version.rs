@@ -8,7 +8,7 @@ use storage::KvBatch;
 
 use crate::record::encode;
 use crate::state::{CLUSTER_KEY, Catalog, put_collection};
-use crate::{ClusterRecord, IndexSpec, IndexState, KeyKind, NodeFacts};
+use crate::{ClusterRecord, IndexSpec, IndexState, NodeFacts};
 
 pub(super) fn raise_version(catalog: &Catalog, batch: &mut KvBatch, to: ClusterVersion) -> Result<()> {
     if let Some(NodeFacts { name, versions, .. }) =
@@ -26,9 +26,7 @@ pub(super) fn raise_version(catalog: &Catalog, batch: &mut KvBatch, to: ClusterV
 
 /// Releases without segments have created these implicit indexes for search indexes.
 fn drop_vector_indexes(catalog: &Catalog, batch: &mut KvBatch) {
-    let is_obsolete = |spec: &IndexSpec, state: IndexState| {
-        state.is_live() && spec.key.iter().any(|(_, kind)| *kind == KeyKind::Vector)
-    };
+    let is_obsolete = |spec: &IndexSpec, state: IndexState| state.is_live() && spec.is_obsolete();
     for record in
         catalog.active().filter(|record| record.indexes.iter().any(|(spec, state)| is_obsolete(spec, *state)))
     {

@@ -27,7 +27,7 @@ pub struct TrimLimits {
     /// The oldest records are removed until all logs together have no more bytes.
     #[n(1)]
     pub bytes_max: u64,
-    /// Records from this time on stay in spite of `bytes_max`, because an undo needs them. Since the cluster's version 19, as `only`.
+    /// Records from this time on stay in spite of `bytes_max`, because an undo needs them.
     #[n(2)]
     pub held: Option<Timestamp>,
     /// The only archived log that is trimmed.

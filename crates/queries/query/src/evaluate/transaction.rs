@@ -65,8 +65,7 @@ pub struct TransactionCommand {
     /// For `Prepare` and `Commit`: what the transaction has changed here. `None` if the shard has lost the snapshot. Then the
     /// transaction is aborted, unless it was committed before.
     pub changes: Option<TransactionChanges>,
-    /// Whether the cluster's version allows the shard to store its open transactions apart from its state.
-    pub stores_apart: bool,
+
     /// For a `Commit` on several shards: earlier transactions that the anchor forgets in the same entry.
     pub settled: Vec<TransactionId>,
 }
@@ -207,7 +206,7 @@ pub(super) fn evaluate(
         }
     }?;
     if let Some(new) = &mut evaluation.new_state {
-        new.transactions_apart |= command.stores_apart;
+        new.transactions_apart = true;
         new.committed.retain(|known| !command.settled.contains(&known.id));
     }
     Ok(evaluation)

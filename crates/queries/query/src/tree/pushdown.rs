@@ -51,7 +51,7 @@ pub(super) fn sort_into_read(plan: &mut LogicalPlan<'_>, _: &Variables) -> Resul
         (Stage::Sort { spec, .. }, _) if spec.metadata().next().is_none() => {
             exchange.read.sort = Some(DocBuf::encode(&spec.to_document())?);
         }
-        // Older nodes do not take the score of a `$text` for `score`.
+
         (Stage::Sort { spec, .. }, _) if spec.metadata().any(|field| field == MetadataField::Score) => {
             return Ok(());
         }
@@ -133,7 +133,6 @@ fn needs_search(exchange: &Exchange, stages: &[Node<'_>]) -> bool {
     let is_ordered = exchange.merge != Merge::Any;
     let reads_metadata = || exchange.is_search() && stages.iter().any(Node::may_read_metadata);
     match stages.first().map(|first| &first.stage) {
-        // Shards of version 14 ignore metadata in the `sortBy` of an accumulator.
         Some(stage @ Stage::Group(_)) => {
             (is_ordered && depends_on_order(std::slice::from_ref(stage)))
                 || stage.sorts().any(|sort| sort.metadata().next().is_some())

@@ -40,7 +40,10 @@ impl DataDirectory {
         let (directory, piece_bytes) = (self.path.clone(), ballast_bytes / PIECES);
         let volume =
             DirectoryVolume { directory, piece_bytes, ballast_bytes: 0.into(), usage: Mutex::default() };
-        volume.refill();
+        // A conversion may need the space, and leaves nothing behind if it is refused. The next refill follows it.
+        if !DataDirectory::has_earlier_format(&self.path).unwrap_or(false) {
+            volume.refill();
+        }
         volume
     }
 }

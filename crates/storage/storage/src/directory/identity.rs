@@ -21,9 +21,7 @@ pub(super) const SPARE: &str = "identity";
 pub(super) struct Format(u32);
 
 impl Format {
-    /// The first format that can be encrypted. The store's manifest records edits.
-    pub(super) const EDITS: Format = Format(3);
-    /// The same with encrypted files. Only a directory with a keyring has an encrypted format.
+    /// Format 3 with encrypted files. Only a directory with a keyring has an encrypted format.
     const ENCRYPTED_EDITS: Format = Format(4);
     /// The format that the engines write. The keys of the store's blocks can share their prefixes.
     pub(super) const CURRENT: Format = Format(5);

@@ -116,7 +116,7 @@ impl SavedKeys {
                 return Ok(Some(found));
             }
             (Some(found), _) => SavedKeys { master, ..found },
-            (None, Some(format)) if format < Format::EDITS => {
+            (None, Some(format)) if format < Format::CURRENT => {
                 return Err(Fault::directory(format!(
                     "The data directory {} has an earlier format, which cannot be encrypted. Start the node once without a \
                      key, which converts the directory, and then restart it with one.",

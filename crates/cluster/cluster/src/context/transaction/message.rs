@@ -46,8 +46,7 @@ pub struct Written {
     /// in the shard.
     #[n(6)]
     pub events: Option<TransactionEvents>,
-    /// In a request: that the transaction may be staged. In a reply: that it was, before `pairs` and `events` were written. Since
-    /// the cluster's version 9.
+    /// In a request: that the transaction may be staged. In a reply: that it was, before `pairs` and `events` were written.
     #[n(7)]
     pub large: Option<Box<Large>>,
     /// In a request: that the primary locks the documents that the statement writes.

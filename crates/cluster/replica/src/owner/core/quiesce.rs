@@ -40,7 +40,7 @@ impl Quiescence {
 }
 
 impl Core {
-    /// Wakes the replica if it is quiesced.
+    /// Wakes the replica if it is quiesced. `Role::wake` also resets a leader's count of idle ticks.
     pub(crate) fn end_quiescence(&mut self) {
         if std::mem::take(&mut self.quiescence.is_quiesced) {
             self.quiescence.woken_at = self.ticks.now();

@@ -39,7 +39,7 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Whether the group was idle for long enough to be quiesced. The count of idle ticks then begins again.
-    pub(crate) fn ends_idling(&mut self, core: &Core) -> bool {
+    pub(crate) fn take_quiesce_due(&mut self, core: &Core) -> bool {
         let has_all =
             |member: &ReplicaId| *member == core.own() || core.group.matched(*member) == Some(core.applied);
         let is_idle = self.idle_ticks >= IDLE_TICKS_MAX

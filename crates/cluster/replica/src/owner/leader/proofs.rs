@@ -44,7 +44,7 @@ pub(crate) struct Closing {
 }
 
 impl Closing {
-    /// Closes the shard at a time that the node's clock has reached: every later entry gets a later time. The clocks of the next
+    /// Prepares `Leader::close`, which must follow at once and closes the shard at a time that the node's clock has reached: every later entry gets a later time. The clocks of the next
     /// leaders must be past it too. There are two ways to know that:
     ///
     /// - The nodes of all voters have `promised` the time, and the lease still holds. So each next leader is elected after its

@@ -95,7 +95,7 @@ impl Retained {
     }
 
     /// Takes from a message the floor, and whether a copy lacks entries of this witness.
-    pub(crate) fn note_lagging_copy<M: StateMachine>(
+    pub(crate) fn note_floor_and_lag<M: StateMachine>(
         &mut self,
         core: &mut Core,
         role: &Role<M>,

@@ -18,23 +18,23 @@ const ROUNDING: f64 = 4.0 * f64::EPSILON;
 
 /// The hash of a value that is no document and no array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Scalar {
+pub(crate) struct Scalar {
     hash: u64,
     /// Whether it is so common that two statements have it by chance, as `true` and 0.
-    pub(super) is_common: bool,
-    pub(super) is_number: bool,
+    pub(crate) is_common: bool,
+    pub(crate) is_number: bool,
     /// Whether it stands for no value, as `null`, 0 and an empty string.
-    pub(super) is_blank: bool,
+    pub(crate) is_blank: bool,
 }
 
 impl Scalar {
     /// Whether two documents hardly have it by chance.
-    pub(super) fn is_telling(&self) -> bool {
+    pub(crate) fn is_telling(&self) -> bool {
         !self.is_common && !self.is_number
     }
 
     /// Whether it says nothing, unlike 0 and `false`.
-    pub(super) fn is_void(&self) -> bool {
+    pub(crate) fn is_void(&self) -> bool {
         self.is_blank && !self.is_number
     }
 
@@ -51,15 +51,15 @@ impl Scalar {
 
 /// How often some acts have written each scalar, less how often they have overwritten it.
 #[derive(Default)]
-pub(super) struct Balance {
+pub(crate) struct Balance {
     counts: BTreeMap<Scalar, i64>,
     /// By how much the sum of all numbers has grown, and the sum of their magnitudes.
-    pub(super) growth: f64,
-    pub(super) magnitude: f64,
+    pub(crate) growth: f64,
+    pub(crate) magnitude: f64,
 }
 
 impl Balance {
-    pub(super) fn of<'a>(acts: impl IntoIterator<Item = &'a Act>) -> Balance {
+    pub(crate) fn of<'a>(acts: impl IntoIterator<Item = &'a Act>) -> Balance {
         let mut balance = Balance::default();
         for act in acts {
             match act {
@@ -72,21 +72,21 @@ impl Balance {
     }
 
     /// The same without the `_id` of a whole document, which is no amount.
-    pub(super) fn of_amounts(act: &Act) -> Balance {
+    pub(crate) fn of_amounts(act: &Act) -> Balance {
         let (Act::Insert(whole) | Act::Delete(Some(whole))) = act else { return Balance::of([act]) };
         let (mut balance, sign) = (Balance::default(), if matches!(act, Act::Insert(_)) { 1 } else { -1 });
         fields(whole.as_raw()).filter(|own| own.name != b"_id").for_each(|own| balance.add(&own, sign));
         balance
     }
 
-    pub(super) fn of_edits<'a>(edits: impl IntoIterator<Item = &'a Edit>) -> Balance {
+    pub(crate) fn of_edits<'a>(edits: impl IntoIterator<Item = &'a Edit>) -> Balance {
         let mut balance = Balance::default();
         edits.into_iter().for_each(|edit| balance.add_edit(edit));
         balance
     }
 
     /// Whether an act is a delete or an unset, or has only emptied a field or taken elements out of it.
-    pub(super) fn is_removal(act: &Act) -> bool {
+    pub(crate) fn is_removal(act: &Act) -> bool {
         if matches!((act, act.kind()), (Act::Delete(_) | Act::Unknown, _) | (_, Some(EditKind::Removed(..))))
         {
             return true;
@@ -102,25 +102,25 @@ impl Balance {
     }
 
     /// Whether nothing was overwritten but placeholders, such as `null`.
-    pub(super) fn only_adds(&self) -> bool {
+    pub(crate) fn only_adds(&self) -> bool {
         self.lost().all(|scalar| scalar.is_common)
     }
 
-    pub(super) fn gained(&self) -> impl Iterator<Item = Scalar> {
+    pub(crate) fn gained(&self) -> impl Iterator<Item = Scalar> {
         self.counts.iter().filter(|(_, count)| **count > 0).map(|(scalar, _)| *scalar)
     }
 
-    pub(super) fn lost(&self) -> impl Iterator<Item = Scalar> {
+    pub(crate) fn lost(&self) -> impl Iterator<Item = Scalar> {
         self.counts.iter().filter(|(_, count)| **count < 0).map(|(scalar, _)| *scalar)
     }
 
     /// Whether it may have raised a number.
-    pub(super) fn may_raise(&self) -> bool {
+    pub(crate) fn may_raise(&self) -> bool {
         self.growth > 0.0 || self.hides_direction() && self.gained().any(|scalar| scalar.is_number)
     }
 
     /// Whether it may have lowered or removed a number.
-    pub(super) fn may_lower(&self) -> bool {
+    pub(crate) fn may_lower(&self) -> bool {
         self.growth < 0.0 || self.hides_direction()
     }
 
@@ -129,11 +129,11 @@ impl Balance {
         self.lost().filter(|scalar| scalar.is_number).count() > usize::from(self.growth != 0.0)
     }
 
-    pub(super) fn has_gained(&self, scalar: Scalar) -> bool {
+    pub(crate) fn has_gained(&self, scalar: Scalar) -> bool {
         self.counts.get(&scalar).is_some_and(|count| *count > 0)
     }
 
-    pub(super) fn has_lost(&self, scalar: Scalar) -> bool {
+    pub(crate) fn has_lost(&self, scalar: Scalar) -> bool {
         self.counts.get(&scalar).is_some_and(|count| *count < 0)
     }
 
@@ -164,20 +164,20 @@ impl Balance {
 
 /// The hash of a document, one of its fields, and a scalar there. An array counts as one field.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Slot(u64);
+pub(crate) struct Slot(u64);
 
 impl Slot {
     fn new(hash: u64, is_in_array: bool) -> Slot {
         Slot(hash << 1 | u64::from(is_in_array))
     }
 
-    pub(super) fn is_in_array(self) -> bool {
+    pub(crate) fn is_in_array(self) -> bool {
         self.0 & 1 == 1
     }
 }
 
 /// By how much an act has changed the number of scalars in each slot. `document` is a hash that stands for its document.
-pub(super) fn by_slot(act: &Act, document: u64) -> BTreeMap<Slot, (Scalar, i64)> {
+pub(crate) fn by_slot(act: &Act, document: u64) -> BTreeMap<Slot, (Scalar, i64)> {
     fn inner(outer: u64, name: &[u8]) -> u64 {
         document::key::hash(&(outer.rotate_left(1) ^ document::key::hash(name)).to_le_bytes())
     }
@@ -282,13 +282,13 @@ fn filled<'a>(value: &RawElement<'a>) -> Option<RawDoc<'a>> {
     nested.filter(|nested| fields(*nested).next().is_some())
 }
 
-pub(super) fn fields(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
+pub(crate) fn fields(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
     let mut fields = document.iter();
     std::iter::from_fn(move || fields.next_element())
 }
 
 /// Whether one of the edits has written what another one has overwritten, or some of them have passed an amount between numbers.
-pub(super) fn moves_value<'a>(edits: impl Iterator<Item = &'a Edit>) -> bool {
+pub(crate) fn moves_value<'a>(edits: impl Iterator<Item = &'a Edit>) -> bool {
     let (mut gained, mut lost, mut amounts) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     let mut count = 0;
     for edit in edits.filter(|edit| !matches!(edit.kind, EditKind::Moved(_))) {
@@ -311,7 +311,7 @@ pub(super) fn moves_value<'a>(edits: impl Iterator<Item = &'a Edit>) -> bool {
 }
 
 /// Whether some growths add up to zero. Each comes with its magnitude.
-pub(super) fn cancel_out<'a>(amounts: impl IntoIterator<Item = &'a (f64, f64)>) -> bool {
+pub(crate) fn cancel_out<'a>(amounts: impl IntoIterator<Item = &'a (f64, f64)>) -> bool {
     let (sum, magnitude) = amounts.into_iter().fold((0.0, 0.0), |all, own| (all.0 + own.0, all.1 + own.1));
     f64::abs(sum) <= magnitude * ROUNDING
 }

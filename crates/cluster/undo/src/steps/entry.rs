@@ -49,7 +49,7 @@ pub(crate) struct UnitId {
     #[n(0)]
     pub(crate) commit: Timestamp,
     #[n(1)]
-    pub(super) statement: StatementId,
+    pub(crate) statement: StatementId,
 }
 
 impl UnitId {
@@ -64,7 +64,7 @@ impl UnitId {
 /// What the statement of an event is to an undo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub(super) enum Role {
+pub(crate) enum Role {
     /// It is taken back.
     #[n(0)]
     Chosen,
@@ -82,7 +82,7 @@ pub(super) enum Role {
 /// Whether a statement that is not chosen has taken others back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     #[n(0)]
     Client,
     #[n(1)]
@@ -95,27 +95,27 @@ pub(super) enum Origin {
 /// The statement of an event.
 #[derive(Clone, Copy, Debug, Encode, Decode)]
 #[cbor(array)]
-pub(super) struct Source {
+pub(crate) struct Source {
     #[n(0)]
-    pub(super) role: Role,
+    pub(crate) role: Role,
     #[n(1)]
-    pub(super) origin: Origin,
+    pub(crate) origin: Origin,
     #[n(2)]
-    pub(super) unit: Option<UnitId>,
+    pub(crate) unit: Option<UnitId>,
     #[n(3)]
-    pub(super) time: Timestamp,
+    pub(crate) time: Timestamp,
     #[n(4)]
-    pub(super) reads: Reads,
+    pub(crate) reads: Reads,
 }
 
 /// An event with its statement.
 #[derive(Clone, Encode, Decode)]
 #[cbor(array)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     #[n(0)]
-    pub(super) source: Source,
+    pub(crate) source: Source,
     #[n(1)]
-    pub(super) event: Event,
+    pub(crate) event: Event,
 }
 
 impl Spooled for Entry {
@@ -126,7 +126,7 @@ impl Spooled for Entry {
 
 /// The smallest piece of a write that can be taken back.
 #[derive(Clone, Debug)]
-pub(super) enum Act {
+pub(crate) enum Act {
     Insert(DocBuf),
     /// With the old version, if the event has it.
     Delete(Option<DocBuf>),
@@ -141,7 +141,7 @@ pub(super) enum Act {
 
 impl Act {
     /// Those of an event, in the order in which they are taken back.
-    pub(super) fn all_of(event: &Event) -> Vec<Act> {
+    pub(crate) fn all_of(event: &Event) -> Vec<Act> {
         match &event.change {
             Change::Insert(new) => vec![Act::Insert(new.clone())],
             Change::Delete => vec![Act::Delete(event.old().cloned())],
@@ -150,7 +150,7 @@ impl Act {
     }
 
     /// The acts that have the effect of a delete and an insert together. `None` for other acts.
-    pub(super) fn replacing(earlier: &[Act], later: &[Act]) -> Option<Vec<Act>> {
+    pub(crate) fn replacing(earlier: &[Act], later: &[Act]) -> Option<Vec<Act>> {
         let ([Act::Delete(Some(old))], [Act::Insert(new)]) = (earlier, later) else { return None };
         Some(Act::of_edits(document::diff::edits_between(old.as_raw(), new.as_raw())))
     }
@@ -159,19 +159,19 @@ impl Act {
         edits.map_or_else(|| vec![Act::Unknown], |edits| edits.into_iter().map(Act::Edit).collect())
     }
 
-    pub(super) fn edit(&self) -> Option<&Edit> {
+    pub(crate) fn edit(&self) -> Option<&Edit> {
         match self {
             Act::Edit(edit) | Act::Nest(edit) => Some(edit),
             _ => None,
         }
     }
 
-    pub(super) fn kind(&self) -> Option<&EditKind> {
+    pub(crate) fn kind(&self) -> Option<&EditKind> {
         self.edit().map(|edit| &edit.kind)
     }
 
     /// What it has written. `None` if it has only changed the order of fields, which is in nobody's way.
-    pub(super) fn path(&self) -> Option<&str> {
+    pub(crate) fn path(&self) -> Option<&str> {
         match (self, self.edit()) {
             (Act::Rewrite(path), _) => Some(path),
             (_, Some(Edit { kind: EditKind::Moved(_), .. })) => None,
@@ -179,21 +179,21 @@ impl Act {
         }
     }
 
-    pub(super) fn is_rewrite(&self) -> bool {
+    pub(crate) fn is_rewrite(&self) -> bool {
         matches!(self, Act::Rewrite(_))
     }
 
     /// Whether it may have changed the whole document.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         matches!(self, Act::Insert(_) | Act::Delete(_) | Act::Unknown)
     }
 
     /// Whether the history lacks what it has overwritten.
-    pub(super) fn lacks_past(&self) -> bool {
+    pub(crate) fn lacks_past(&self) -> bool {
         matches!(self, Act::Unknown | Act::Delete(None))
     }
 
-    pub(super) fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Act::Insert(document) | Act::Delete(Some(document)) => size_of::<Act>() + document.bytes().len(),
             Act::Rewrite(path) => size_of::<Act>() + path.len(),
@@ -204,26 +204,26 @@ impl Act {
 
 /// What one statement has done to one document.
 #[derive(Clone, Debug)]
-pub(super) struct Write {
-    pub(super) source: Source,
-    pub(super) stamp: Option<Stamp>,
-    pub(super) acts: Vec<Act>,
+pub(crate) struct Write {
+    pub(crate) source: Source,
+    pub(crate) stamp: Option<Stamp>,
+    pub(crate) acts: Vec<Act>,
 }
 
 impl Write {
-    pub(super) fn is_chosen(&self) -> bool {
+    pub(crate) fn is_chosen(&self) -> bool {
         self.source.role == Role::Chosen
     }
 
-    pub(super) fn moves_value(&self) -> bool {
+    pub(crate) fn moves_value(&self) -> bool {
         super::values::moves_value(self.acts.iter().filter_map(Act::edit))
     }
 
-    pub(super) fn statement(&self) -> Option<StatementId> {
+    pub(crate) fn statement(&self) -> Option<StatementId> {
         self.stamp.as_ref().map(|stamp| stamp.statement)
     }
 
-    pub(super) fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         let author_bytes = self.stamp.as_ref().map_or(0, |stamp| stamp.author.size_bytes());
         size_of::<Write>() + author_bytes + self.acts.iter().map(Act::size_bytes).sum::<usize>()
     }

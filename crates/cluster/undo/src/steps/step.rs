@@ -16,14 +16,14 @@ use super::values::{Balance, moves_value};
 use crate::spool::Spooled;
 
 /// The most steps of a batch, and about its most bytes. A dozen shards get a full request each.
-pub(super) const BATCH: (usize, usize) = (12_000, 16 * 1024 * 1024);
+pub(crate) const BATCH: (usize, usize) = (12_000, 16 * 1024 * 1024);
 /// The same for steps whose documents or keys are read.
-pub(super) const READ_BATCH: (usize, usize) = (1_000, 2 * 1024 * 1024);
+pub(crate) const READ_BATCH: (usize, usize) = (1_000, 2 * 1024 * 1024);
 
 /// The position of a document in a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
-pub(super) struct Ordinal(#[n(0)] pub(super) u64);
+pub(crate) struct Ordinal(#[n(0)] pub(crate) u64);
 
 /// What takes the changes of a document back.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -52,10 +52,10 @@ pub(crate) struct Step {
     #[n(2)]
     pub(crate) remedy: Remedy,
     #[n(3)]
-    pub(super) ordinal: Ordinal,
+    pub(crate) ordinal: Ordinal,
     /// Whether it takes back a single write that has read no value, and belongs to no group.
     #[n(4)]
-    pub(super) is_plain: bool,
+    pub(crate) is_plain: bool,
 }
 
 impl Spooled for Step {
@@ -70,12 +70,12 @@ impl Spooled for Step {
 
 impl Step {
     /// Whether its other fields can come back if one has a conflict that the plan has not seen.
-    pub(super) fn is_divisible(&self) -> bool {
+    pub(crate) fn is_divisible(&self) -> bool {
         self.is_plain && matches!(&self.remedy, Remedy::Revert(edits) if are_independent(edits.iter()))
     }
 
     /// What the changes that it takes back have done to the document's values.
-    pub(super) fn balance(&self) -> Balance {
+    pub(crate) fn balance(&self) -> Balance {
         match &self.remedy {
             Remedy::Remove(new) => Balance::of([&Act::Insert(new.clone())]),
             Remedy::Insert(old) => Balance::of([&Act::Delete(Some(old.clone()))]),
@@ -84,7 +84,7 @@ impl Step {
     }
 
     /// What is left of it without a top-level field that it has.
-    pub(super) fn without(&self, field: &str) -> Option<Step> {
+    pub(crate) fn without(&self, field: &str) -> Option<Step> {
         let Remedy::Revert(all) = &self.remedy else { return None };
         let edits = Vec::from_iter(all.iter().filter(|edit| edit.top() != field).cloned());
         (1..all.len()).contains(&edits.len()).then(|| Step {
@@ -95,7 +95,7 @@ impl Step {
     }
 
     /// Whether a document with its `_id` may be its own. Under a shard key, several can have the same `_id`.
-    pub(super) fn may_concern(&self, document: &DocBuf) -> bool {
+    pub(crate) fn may_concern(&self, document: &DocBuf) -> bool {
         let key = query::encoding::document_key;
         self.key
             .as_raw()
@@ -104,7 +104,7 @@ impl Step {
     }
 
     /// Its write. `collation` must make strings compare by their bytes.
-    pub(super) fn statement(&self, collation: Option<&Collation>) -> Result<WriteStatement> {
+    pub(crate) fn statement(&self, collation: Option<&Collation>) -> Result<WriteStatement> {
         let target = |expected| {
             let filter = self
                 .filter(expected)
@@ -155,7 +155,7 @@ impl Step {
 }
 
 /// Whether some edits of a write that has read no value can be taken back without the others.
-pub(super) fn are_independent<'a>(edits: impl Iterator<Item = &'a Edit> + Clone) -> bool {
+pub(crate) fn are_independent<'a>(edits: impl Iterator<Item = &'a Edit> + Clone) -> bool {
     let removes = edits.clone().any(|edit| Balance::is_removal(&Act::Edit(edit.clone())));
     let adds = edits.clone().any(|edit| Balance::of_edits([edit]).only_adds());
     !(removes && adds || moves_value(edits))
@@ -166,30 +166,30 @@ pub(crate) fn id_of(key: &DocBuf) -> Bson {
     key.as_raw().get("_id").map_or(Bson::Null, |id| id.to_bson())
 }
 
-pub(super) fn id_key(document: &DocBuf) -> Option<Vec<u8>> {
+pub(crate) fn id_key(document: &DocBuf) -> Option<Vec<u8>> {
     document.as_raw().get("_id").map(|id| query::encoding::document_key(&id))
 }
 
 /// The collection of a step. Fails if it was dropped, because an insert by its name would make a new one.
-pub(super) fn active(catalog: &Catalog, collection: CollectionId) -> Result<&Arc<CollectionRecord>> {
+pub(crate) fn active(catalog: &Catalog, collection: CollectionId) -> Result<&Arc<CollectionRecord>> {
     let record = catalog.collection(collection).filter(|record| record.state == CollectionState::Active);
     record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "A collection was dropped while the undo ran"))
 }
 
 /// Collects steps into batches for one collection each.
-pub(super) struct Batcher {
+pub(crate) struct Batcher {
     limits: (usize, usize),
     steps: Vec<Step>,
     bytes: usize,
 }
 
 impl Batcher {
-    pub(super) fn new(limits: (usize, usize)) -> Batcher {
+    pub(crate) fn new(limits: (usize, usize)) -> Batcher {
         Batcher { limits, steps: Vec::new(), bytes: 0 }
     }
 
     /// Returns the batch before the step, if the step begins another one.
-    pub(super) fn add(&mut self, step: Step) -> Option<Vec<Step>> {
+    pub(crate) fn add(&mut self, step: Step) -> Option<Vec<Step>> {
         let bytes = step.size_bytes();
         let is_full = |last: &Step| {
             last.collection != step.collection
@@ -202,7 +202,7 @@ impl Batcher {
         full
     }
 
-    pub(super) fn take(&mut self) -> Vec<Step> {
+    pub(crate) fn take(&mut self) -> Vec<Step> {
         self.bytes = 0;
         std::mem::take(&mut self.steps)
     }
