@@ -168,7 +168,7 @@ mod tests {
         let mut record = CollectionRecord::new(CollectionId(1), namespace, ShardMap { epoch, shards });
         for (id, kind) in [(1, KeyKind::Vector), (2, KeyKind::Ascending)] {
             let spec = IndexSpec::new(vec![("plot".to_owned(), kind)], false);
-            record.indexes.push((IndexSpec { id: IndexId(id), ..spec }, IndexState::Ready));
+            record.indexes.push((spec.with_id(IndexId(id)), IndexState::Ready));
         }
         let state = shard_state(&record, &placement, None);
         assert_eq!(Vec::from_iter(state.indexes.iter().map(|index| index.spec.id)), [IndexId(2)]);

@@ -165,8 +165,8 @@ fn the_steps_of_a_transaction_do_not_write_the_definition_of_the_shard_again() {
     assert_eq!(run(2, OTHERS), (false, 2));
     assert_eq!(run(3, OTHERS), (false, 3));
     assert_eq!(run(1, TransactionStep::Resolve(Some(Timestamp::from_millis(1_700_000_100_000)))), (false, 2));
-    assert_eq!(run(4, TransactionStep::Commit(vec![ANCHOR]), true), (false, 2));
-    assert_eq!(run(4, TransactionStep::Forget, true), (false, 2));
+    assert_eq!(run(4, TransactionStep::Commit(vec![ANCHOR])), (false, 2));
+    assert_eq!(run(4, TransactionStep::Forget), (false, 2));
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Node {
             bug: Default::default(),
         };
         let host = Host::start(options).await.expect("the host starts");
-        found_cluster(&host, || found()).await.expect("the cluster is founded");
+        found_cluster(&host, found).await.expect("the cluster is founded");
         let memory = MemoryBudget::new(MEMORY_BYTES);
         let options = RouterOptions {
             node: NodeId(1),
