@@ -127,6 +127,8 @@ async fn a_held_version_rises_only_without_the_option_and_cannot_be_held_afterwa
     let files = unpack(&recording(&format!("v{held}")));
     let node = NodeProcess::start_in(&holding(&files), &[]);
     node.ok(&["insert", "shop.held", "{}"]);
+    let forgotten = node.run(&["history", "shop.held", "--forget", "--yes"], "");
+    assert!(forgotten.code == 1 && forgotten.stderr.contains("retryable writes"), "{}", forgotten.stderr);
     let status = node.run(&["status"], "").stdout;
     assert!(
         status.contains(&format!("at version {held}\n")) && status.contains("--hold-cluster-version"),
@@ -138,6 +140,9 @@ async fn a_held_version_rises_only_without_the_option_and_cannot_be_held_afterwa
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     node.stop();
+    let unreleased =
+        files.with_variables(&[("PSDB_HOLD_CLUSTER_VERSION", &SUPPORTED.max.to_string())]).refuse();
+    assert!(unreleased.stderr.contains("would keep no way back"), "{}", unreleased.stderr);
     let outdated = unpack(&recording("v10"));
     let before = contents(outdated.data().join("identity.json"));
     for files in [&files, &outdated] {

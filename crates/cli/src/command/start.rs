@@ -173,7 +173,7 @@ pub(super) struct Arguments {
     /// changeLogEnabled to false.
     #[arg(long, env = "PSDB_NO_CHANGE_LOG")]
     no_change_log: bool,
-    /// Keep the cluster from rising above this cluster version, so that its nodes can return to their former release after an upgrade.
+    /// Keep the cluster at this cluster version, which must be that of the last release, so that its nodes can return to that release.
     #[arg(long, env = "PSDB_HOLD_CLUSTER_VERSION", value_name = "VERSION", conflicts_with = "read_only")]
     hold_cluster_version: Option<u32>,
     /// Write the port to this file once the node accepts connections.

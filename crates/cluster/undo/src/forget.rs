@@ -78,7 +78,7 @@ impl History {
         }
         let ids = self.remember(cx, target, limits.until).await?;
         let mut not_reached = self.inform_nodes(&[]).await;
-        let mut released = 0;
+        let (mut released, keeps_replies) = (0, !self.cluster.catalog.copy().has(Feature::Erasure));
         // It may be dropped meanwhile.
         loop {
             self.with_retries(cx, name, || self.trim_own_logs(cx, target, limits)).await?;
@@ -122,9 +122,10 @@ impl History {
                     .await?;
                 not_reached.extend(self.inform_nodes(&not_reached).await);
                 let former = self.names_of_predecessors(&sight, name, &ids).await?;
-                return Ok(
-                    doc! { "droppedCollections": released, "notReached": not_reached, "formerNames": former },
-                );
+                let mut reply =
+                    doc! { "droppedCollections": released, "notReached": not_reached, "formerNames": former };
+                reply.extend(keeps_replies.then(|| ("keepsReplies".to_owned(), true.into())));
+                return Ok(reply);
             }
         }
     }

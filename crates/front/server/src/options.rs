@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
-use base::versions::{ClusterVersion, SUPPORTED, Versions};
+use base::versions::{ClusterVersion, LAST_RELEASE, SUPPORTED, Versions};
 use catalog::locality::Domain;
 use catalog::{Protection, ProtectionSet, Protections};
 use storage::DataDirectory;
@@ -339,10 +339,13 @@ impl Options {
     }
 
     fn versions(&self) -> Result<Versions, Failure> {
-        let held = self.hold_cluster_version.map_or(SUPPORTED.max, ClusterVersion::new);
-        SUPPORTED.contain(held).then_some(Versions::up_to(held)).ok_or_else(|| {
-            Failure::Options(format!("--hold-cluster-version {held}: this program supports {SUPPORTED}"))
-        })
+        match self.hold_cluster_version.map(ClusterVersion::new) {
+            None => Ok(SUPPORTED),
+            Some(LAST_RELEASE) => Ok(Versions::up_to(LAST_RELEASE)),
+            Some(other) => Err(Failure::Options(format!(
+                "--hold-cluster-version {other} would keep no way back: the last release has version {LAST_RELEASE}"
+            ))),
+        }
     }
 
     /// A node without an audit log can have no filter.

@@ -50,7 +50,9 @@ impl VersionGate {
         if self.version.has(feature) {
             return Ok(());
         }
-        let message = format!("{things} need all nodes to run this release: upgrade the others first");
+        let message = format!(
+            "{things} need a newer cluster version: upgrade all nodes, and let none hold the version"
+        );
         Err(Error::new(Code::ILLEGAL_OPERATION, message))
     }
 }

@@ -7,7 +7,7 @@
 //! more than 1,000 trees need a flush or a compaction.
 //!
 //! Invariants: no file is changed. A keyspace has no part of a batch after its applied index. If that index is below the synced
-//! one, or a file of its tree is missing, the keyspace is listed as damaged.
+//! one, or the journal or a file of its tree is damaged, the keyspace is listed as damaged.
 
 mod records;
 mod journal;
@@ -62,7 +62,7 @@ pub(crate) fn paths(folder: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 impl FjallStore {
-    /// Opens the store in `folder`; `None` if it has a later format. Fails for damage that may concern any keyspace.
+    /// Opens the store in `folder`; `None` if it has a later format. Fails for damage that leaves no keyspace readable.
     pub fn open(folder: &Path, options: &StoreOptions) -> Result<Option<FjallStore>> {
         if !exists(folder) || folder.join(MIGRATED_FILE).exists() {
             return Ok(None);
@@ -93,9 +93,9 @@ impl FjallStore {
                 Err(fault) => store.add(name, Err(fault), &durable)?,
             }
         }
-        journal::replay(&database, &durable, &options.progress, |sequence, id, change| {
+        let replayed = journal::replay(&database, &durable, &options.progress, |sequence, id, change| {
             trees.get_mut(&id).into_iter().for_each(|(tree, ..)| tree.replay(sequence, &change));
-        })?;
+        });
         for (tree, name, applied_key) in trees.into_values() {
             store.add(name, TreeView::new(name, tree, &applied_key), &durable)?;
         }
@@ -107,6 +107,13 @@ impl FjallStore {
                     &durable,
                 )?;
             }
+        }
+        match replayed {
+            // The batches before the damage are intact, but any keyspace may have had later ones.
+            Err(fault) if fault.kind == FaultKind::Corruption && !store.views.is_empty() => {
+                store.damaged.extend(store.views.keys().map(|name| (*name, fault.clone())));
+            }
+            replayed => replayed?,
         }
         Ok(Some(store))
     }

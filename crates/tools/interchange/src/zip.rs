@@ -47,8 +47,9 @@ pub(crate) fn entries(source: &mut Source) -> io::Result<Vec<Entry>> {
     if archive.eocd_offset().saturating_sub(archive.directory_offset()) > DIRECTORY_BYTES_MAX {
         return Err(io::Error::other("the ZIP archive has too many files"));
     }
-    let (mut directory, mut entries) = (archive.entries(&mut buffer), Vec::new());
+    let (mut directory, mut entries, mut has_first) = (archive.entries(&mut buffer), Vec::new(), false);
     while let Some(file) = directory.next_entry().map_err(explained)? {
+        has_first |= file.local_header_offset() == 0;
         entries.push(Entry {
             name: String::from_utf8_lossy(file.file_path().as_ref()).replace('\\', "/"),
             is_encrypted: file.flags().is_encrypted(),
@@ -57,6 +58,12 @@ pub(crate) fn entries(source: &mut Source) -> io::Result<Vec<Entry>> {
             bytes: file.uncompressed_size_hint(),
             place: archive.get_entry(file.wayfinder()).ok().map(|found| found.compressed_data_range()),
         });
+    }
+    // The library skips whatever precedes the last archive.
+    if !has_first {
+        return Err(io::Error::other(
+            "the ZIP archive is damaged, or several archives were joined; import them one by one",
+        ));
     }
     Ok(entries)
 }

@@ -101,7 +101,7 @@ fn a_dump_is_read_under_any_name() {
 #[test]
 fn other_formats_are_named() {
     let noise: Vec<u8> = (0..600_u32).map(|n| (n * n * 31 + n * 7) as u8).collect();
-    let files: [(&str, &[u8], &str); 8] = [
+    let files: [(&str, &[u8], &str); 9] = [
         ("a.csv", b"PAR1\x15\x04\x15", "Parquet"),
         ("a.xls", b"\xd0\xcf\x11\xe0\xa1\xb1", "Excel 97"),
         ("a.xls", b"<html><table>", "HTML"),
@@ -110,6 +110,7 @@ fn other_formats_are_named() {
         ("-", b"BZh91AY&SY", "bzip2"),
         ("a.ods", &zip(&[("mimetype", ""), ("content.xml", "")], false), "OpenDocument"),
         ("a.csv", &noise, "binary data"),
+        ("a.zip", &[zip(&[("a.csv", "a\n1\n")], true), zip(&[("b.csv", "b\n2\n")], true)].concat(), "joined"),
     ];
     for (name, bytes, words) in files {
         is_refused(name, bytes, options!(), words);

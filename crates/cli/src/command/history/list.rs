@@ -169,7 +169,10 @@ async fn remove(
     let others = names("formerNames").into_iter().map(|name| {
 format!("collections that were dropped under its former name {name}, which --forget --dropped with that name removes")
 });
-    let places = Vec::from_iter(folders.chain(others));
+    let replies = reply.contains_key("keepsReplies").then(|| {
+        "the records of retryable writes, until you repeat this command after the cluster version has risen".to_owned()
+    });
+    let places = Vec::from_iter(folders.chain(others).chain(replies));
     if !places.is_empty() {
         return Err(Failure::refused(format!(
             "the history is gone, but its values may remain in {}",

@@ -231,13 +231,17 @@ export class BSONSymbol extends Boxed {}
 export class Decimal128 extends BSONValue {
   #text;
   /** @param {string | number} text @param {symbol} [mark] */
-  constructor(text = "0", mark) {
+  constructor(text, mark) {
     super();
+    // In `psdb shell`, a missing value is no 0.
+    if (text === undefined && !(isPsdb && arguments.length)) text = "0";
     if (!isPsdb || typeof text !== "number") text = String(text);
+    // `toFixed` and `String` make this text of a computed NaN.
+    if (isPsdb && mark !== CHECKED && text === "NaN") text = NaN;
     this.#text = mark === CHECKED ? text : host("construct", "NumberDecimal", text).#text;
   }
-  /** @type {(text: string) => Decimal128} */
-  static fromString = (text) => new Decimal128(text);
+  /** @type {(...text: string[]) => Decimal128} */
+  static fromString = (...text) => new Decimal128(...text.slice(0, 1));
 
   toString() {
     return this.#text;

@@ -113,6 +113,7 @@ Object.assign(shell, {
   binary: (bytes, subtype) => (subtype === 4 && bytes.length === 16 ? new bson.UUID(bytes) : new bson.Binary(bytes, subtype)),
   regex: (pattern, flags) => regex(pattern, flags, pattern.replaceAll("\\/", "/")),
   extended: (document) => host("copy", document),
+  extendedNumber: (document) => host("copy", Object.values(document).includes("NaN") ? { number: NaN } : document),
   isUndefined: (owner, name) => undefinedParts.get(owner)?.has(name) ?? false,
   wellFormed: (text) => text.toWellFormed(),
   withUndefined,

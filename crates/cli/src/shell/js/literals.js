@@ -33,7 +33,8 @@ function date(...parts) {
 /** @type {(name: string, convert?: Function) => Function} With `new`, the result must be an object. */
 function numeric(name, convert = (value) => shell.multiply(value, 1)) {
   const type = globalThis[name];
-  const argument = (value) => (typeof value === "number" || value instanceof Double ? convert(value) : value);
+  // `toFixed` and `String` make the text "NaN" of a computed NaN.
+  const argument = (value) => (typeof value === "number" || value instanceof Double ? convert(value) : value === "NaN" ? NaN : value);
   const make = (args) => construct(name, ...args.map(argument));
   // As a text, an explicit NaN would lose its mark.
   const box = (value) => new type(Number.isNaN(value) ? value : String(value));

@@ -232,6 +232,18 @@ impl<'t> Rewriter<'t> {
         }
     }
 
+    /// The constructors of numbers refuse the text of a NaN, unless it was typed as their argument.
+    fn mark_typed_nan(&mut self, argument: usize) {
+        if self.is_typed_nan(argument) {
+            self.replace(argument, "$shell.explicitNaN");
+        }
+    }
+
+    /// Whether the last argument or field is this token, and is the string `NaN`.
+    pub(super) fn is_typed_nan(&self, at: usize) -> bool {
+        matches!((self.word_at(at), self.word_at(at + 1)), ("\"NaN\"" | "'NaN'", ")" | "}"))
+    }
+
     /// Adapts the global name at `first`, if the types of numbers need that.
     fn global(&mut self, first: usize) -> Parsed {
         match [0, 1, 2, 3].map(|offset| self.word_at(first + offset)) {
@@ -240,6 +252,8 @@ impl<'t> Rewriter<'t> {
                 self.next += 2;
                 self.replace_from(first, "$shell.explicitNaN");
             }
+            ["Double" | "NumberDecimal" | "Decimal128", "(", ..] => self.mark_typed_nan(first + 2),
+            ["Decimal128", ".", "fromString", "("] => self.mark_typed_nan(first + 4),
             ["Math", ".", _, "("] => {
                 self.next += 2;
                 self.list("(", ")")?;

@@ -93,7 +93,8 @@ impl<'t> Rewriter<'t> {
             self.pass_literal(first, "ordered", &Vec::from_iter(keys.iter().map(|key| self.quoted_at(*key))));
         }
         if EXTENDED.contains(&self.name_at(first + 1)) {
-            self.pass_literal(first, "extended", &[]);
+            let is_computed = self.name_at(first + 1).starts_with("$number") && !self.is_typed_nan(first + 3);
+            self.pass_literal(first, if is_computed { "extendedNumber" } else { "extended" }, &[]);
         }
         Ok(())
     }

@@ -42,7 +42,7 @@ pub(super) fn abroad(picture: &Picture<'_>, sightings: &mut Sightings) -> Option
     let remedy = match catalog.kept(shard.shard).filter(|_| !record.is_archive()) {
         Some(_) if record.reshard.is_some() && record.kept_drop.is_none() => format!("The balancer moves it after the reshard of {}. Resume that if it is paused, or abort it.", record.namespace),
         Some(_) => format!("The balancer moves it as soon as a node in {area} can take it."),
-        None if record.keeps(shard.shard) => "It is kept for an undo, and moves once all nodes are upgraded.".to_owned(),
+        None if record.keeps(shard.shard) => "It is kept for an undo, and moves once the cluster version has risen.".to_owned(),
         None => "That replica is removed once its events are copied to other archives, which need a majority, disk space, and nodes in their areas.".to_owned(),
     };
     Some(Problem {

@@ -90,7 +90,7 @@ fn released_drops(catalog: &Catalog, nodes: &[NodeId]) -> Option<String> {
     let names = BTreeSet::from_iter(kept.map(|(record, _)| record.namespace.full_name()));
     (!names.is_empty() && !catalog.has(Feature::MovedDrops)).then(|| {
         format!(
-            "`psdb undo` cannot bring these dropped collections back, which a drain deletes until all nodes are upgraded: {}",
+            "until the cluster version has risen, a drain waits for these dropped collections, or deletes them so that `psdb undo` cannot bring them back: {}",
             Vec::from_iter(names).join(", ")
         )
     })

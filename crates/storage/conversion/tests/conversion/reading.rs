@@ -95,6 +95,11 @@ fn damage_in_the_synced_part_of_the_journal_is_refused() {
     for at in [11].into_iter().chain((100..synced).step_by(synced / 9)) {
         write(&directory.path().join(JOURNAL), &flipped(&intact, at));
         assert_refused_as_damaged(directory.path(), "0.jnl is damaged");
+        let left = open(directory.path()).expect("a recovery reads it");
+        assert!(
+            left.applied_index(keyspace(1)).is_ok_and(|applied| applied.get() >= 600)
+                && left.damaged().len() >= 3
+        );
     }
     fs::remove_file(directory.path().join(JOURNAL)).expect("removed");
     assert_refused_as_damaged(directory.path(), "0.jnl is missing");
