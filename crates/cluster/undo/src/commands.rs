@@ -7,12 +7,22 @@ use base::Result;
 use cluster::OperationContext;
 use cluster::command::Scope;
 use cluster::command::history::{HistoryCommand, HistoryReply};
+use futures::future::BoxFuture;
 
 use crate::history::History;
 
 impl History {
     /// `psdbHistory`. `authority` is `None` if nobody's privileges are checked.
-    pub async fn history(
+    pub fn history<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: HistoryCommand,
+        authority: Option<Arc<Authority>>,
+    ) -> BoxFuture<'a, Result<HistoryReply>> {
+        Box::pin(self.read(cx, command, authority))
+    }
+
+    async fn read(
         &self,
         cx: &OperationContext,
         command: HistoryCommand,

@@ -8,6 +8,8 @@
 //! 3. `documents` takes back what they have done to documents.
 //! 4. `collections` merges, and removes what is no longer needed.
 //!
+//! The two public futures are boxed, so that no other crate compiles them again.
+//!
 //! Always holds: a client learns nothing of a collection outside its `sight`, not even the author of a statement.
 
 mod history;

@@ -15,6 +15,7 @@ use cluster::OperationContext;
 use cluster::command::history::{Choice, UndoCommand};
 use document::DocBuf;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 
 use crate::collections::{Arrangement, Journal};
 use crate::documents::{Goal, Missing, Terms};
@@ -41,7 +42,16 @@ impl History {
     /// - `NoMatchingDocument` (47): no statement has one of the ids.
     /// - `ChangeStreamHistoryLost` (286): a part of the history is gone.
     /// - `IllegalOperation` (20): a statement has written to a collection whose writes cannot be undone.
-    pub async fn undo(
+    pub fn undo<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: UndoCommand,
+        authority: Option<Arc<Authority>>,
+    ) -> BoxFuture<'a, Result<Document>> {
+        Box::pin(self.run_undo(cx, command, authority))
+    }
+
+    async fn run_undo(
         &self,
         cx: &OperationContext,
         command: UndoCommand,

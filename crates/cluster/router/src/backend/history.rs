@@ -26,7 +26,7 @@ backend_part!(
             command: HistoryCommand,
             authority: Option<Arc<Authority>>,
         ) -> BoxFuture<'a, Result<HistoryReply>> {
-            Box::pin(self.history.history(cx, command, authority))
+            self.history.history(cx, command, authority)
         }
 
         /// Waits for a while until the nodes have erased the removed histories from their files. Returns the names of those that have not.
@@ -41,7 +41,7 @@ backend_part!(
             command: UndoCommand,
             authority: Option<Arc<Authority>>,
         ) -> BoxFuture<'a, Result<Document>> {
-            Box::pin(self.history.undo(cx, command, authority))
+            self.history.undo(cx, command, authority)
         }
     }
 );
