@@ -110,7 +110,11 @@ fn other_formats_are_named() {
         ("-", b"BZh91AY&SY", "bzip2"),
         ("a.ods", &zip(&[("mimetype", ""), ("content.xml", "")], false), "OpenDocument"),
         ("a.csv", &noise, "binary data"),
-        ("a.zip", &[zip(&[("a.csv", "a\n1\n")], true), zip(&[("b.csv", "b\n2\n")], true)].concat(), "joined"),
+        (
+            "a.zip",
+            &[zip(&[("a.csv", "a\n1\n")], false), zip(&[("b.csv", "b\n2\n33\n")], false)].concat(),
+            "joined",
+        ),
     ];
     for (name, bytes, words) in files {
         is_refused(name, bytes, options!(), words);

@@ -207,6 +207,9 @@ impl<'t> Rewriter<'t> {
         while self.word_at(self.next + 1) != "." && self.eat("new") {}
         let name = self.next;
         self.primary()?;
+        if self.is_psdb() {
+            self.mark_typed_nan(name);
+        }
         if name == first && self.is_psdb() {
             self.global(first)?;
         }
@@ -233,7 +236,12 @@ impl<'t> Rewriter<'t> {
     }
 
     /// The constructors of numbers refuse the text of a NaN, unless it was typed as their argument.
-    fn mark_typed_nan(&mut self, argument: usize) {
+    fn mark_typed_nan(&mut self, name: usize) {
+        let argument = match [0, 1, 2, 3].map(|offset| self.word_at(name + offset)) {
+            ["Double" | "NumberDecimal" | "Decimal128", "(", ..] => name + 2,
+            ["Decimal128", ".", "fromString", "("] => name + 4,
+            _ => return,
+        };
         if self.is_typed_nan(argument) {
             self.replace(argument, "$shell.explicitNaN");
         }
@@ -252,8 +260,7 @@ impl<'t> Rewriter<'t> {
                 self.next += 2;
                 self.replace_from(first, "$shell.explicitNaN");
             }
-            ["Double" | "NumberDecimal" | "Decimal128", "(", ..] => self.mark_typed_nan(first + 2),
-            ["Decimal128", ".", "fromString", "("] => self.mark_typed_nan(first + 4),
+
             ["Math", ".", _, "("] => {
                 self.next += 2;
                 self.list("(", ")")?;

@@ -44,13 +44,21 @@ pub(super) fn replay(
         let damaged =
             |at, why| Fault::corruption(format!("{} is damaged at byte {at}: {why}", path.display()));
         let (contents, mut end) = (Bytes::from(read_if_present(&path)?.ok_or_else(missing)?), 0);
+        // A wrong sequence number would hide later changes, so a batch waits until the next one has confirmed its number.
+        let mut unconfirmed: Option<Batch> = None;
+        let mut apply_batch = |batch: Option<Batch>| {
+            if let Some(Batch { sequence, changes, .. }) = batch {
+                changes.into_iter().for_each(|(tree, change)| apply(sequence, tree, change));
+            }
+        };
         while let Ok(batch) = read_batch(contents.slice(end..)) {
             if batch.sequence < std::mem::replace(&mut sequence, batch.sequence) {
                 return Err(damaged(end, "the sequence numbers up to there do not ascend"));
             }
             end += batch.bytes;
-            batch.changes.into_iter().for_each(|(tree, change)| apply(sequence, tree, change));
+            apply_batch(unconfirmed.replace(batch));
         }
+        apply_batch(unconfirmed);
         let rest = contents.slice(end..);
         // The fsync may have happened while a batch was being written, so only a batch that has ended before counts as synced.
         let synced_bytes =

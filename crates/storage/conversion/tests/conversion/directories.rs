@@ -53,13 +53,15 @@ fn every_recorded_directory_keeps_its_contents_and_fits_its_raft_log() -> Result
 }
 
 #[test]
-fn an_encrypted_directory_gets_format_6() -> Result<()> {
+fn a_directory_gets_a_key_and_format_6_only_after_its_conversion() -> Result<()> {
     let (directory, keys) = (recorded("v19"), [MasterKey::new([1; 32])]);
     let (path, contents) = (directory.path(), read_stopped(directory.path())?);
+    let refused =
+        DataDirectory::open_with_keys(path, &keys).map(drop).expect_err("its release could not return");
+    assert!(refused.message.contains("without a key") && format(path) == 3, "{refused}");
+    conversion::convert(&DataDirectory::open(path)?, &options())?;
     let opened = DataDirectory::open_with_keys(path, &keys)?;
-    assert_eq!((format(path), conversion::is_needed(path)?), (4, true));
     let options = StoreOptions { keyring: opened.keyring(), ..options() };
-    conversion::convert(&opened, &options)?;
     assert_eq!((format(path), conversion::is_needed(path)?), (6, false));
     assert!(read_all(&DiskStore::open(&opened.store_path(), options)?)? == contents);
     Ok(())
