@@ -41,6 +41,16 @@ pub struct ServerArgs {
     user: SignInArguments,
 }
 
+/// The options of a subcommand that prints what a server reports.
+#[derive(clap::Args)]
+pub(crate) struct ReportArgs {
+    #[command(flatten)]
+    pub(crate) target: ServerArgs,
+    /// Print one JSON document.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
 /// The options for signing in. Their other names are those of `mongosh`.
 #[derive(clap::Args, Clone)]
 struct SignInArguments {

@@ -3,7 +3,7 @@
 use bson::{Bson, Document, doc};
 
 use super::outlook;
-use crate::connection::ServerArgs;
+use crate::connection::{ReportArgs, ServerArgs};
 use crate::execute;
 use crate::failure::Failure;
 use crate::output;
@@ -19,7 +19,7 @@ pub(super) struct Arguments {
 enum Action {
     /// Show the balancer's settings, how busy and full each node is, and whether more nodes would help.
     #[command(after_help = "Examples:\n  psdb balancer status")]
-    Status(Shown),
+    Status(ReportArgs),
     /// Switch the balancer on.
     #[command(after_help = "Examples:\n  psdb balancer start")]
     Start(ServerArgs),
@@ -28,7 +28,7 @@ enum Action {
     Stop(ServerArgs),
     /// Show what the balancer would do, and why.
     #[command(after_help = "Examples:\n  psdb balancer explain")]
-    Explain(Shown),
+    Explain(ReportArgs),
     /// Let PSDB choose placement keys for collections without a shard key, or stop that.
     #[command(after_help = "Examples:\n  psdb balancer automatic-keys on")]
     AutomaticKeys {
@@ -38,15 +38,6 @@ enum Action {
         #[arg(value_parser = ["on", "off"])]
         switch: String,
     },
-}
-
-#[derive(clap::Args)]
-struct Shown {
-    #[command(flatten)]
-    target: ServerArgs,
-    /// Print one JSON document.
-    #[arg(long)]
-    json: bool,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
@@ -68,7 +59,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
 }
 
-async fn show(shown: &Shown, command: Document, page: fn(&Document) -> String) -> Result<(), Failure> {
+async fn show(shown: &ReportArgs, command: Document, page: fn(&Document) -> String) -> Result<(), Failure> {
     let mut answer = ask(&shown.target, command).await?;
     answer.remove("ok");
     match shown.json {

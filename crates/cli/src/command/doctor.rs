@@ -4,7 +4,7 @@ use bson::{Document, doc};
 use client::ClientError;
 
 use super::status::{documents, text};
-use crate::connection::ServerArgs;
+use crate::connection::ReportArgs;
 use crate::failure::Failure;
 use crate::output;
 
@@ -20,10 +20,7 @@ const INDENT: usize = 26;
 )]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: ServerArgs,
-    /// Print one JSON document.
-    #[arg(long)]
-    json: bool,
+    report: ReportArgs,
     /// For a security review: count warnings as problems, and require an audit log, encryption and a minimum length of passwords.
     #[arg(long)]
     strict: bool,
@@ -31,7 +28,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let command = doc! { "psdbDoctor": 1, "strict": arguments.strict };
-    let reply = match arguments.target.connect()?.run_command("admin", command).await {
+    let reply = match arguments.report.target.connect()?.run_command("admin", command).await {
         Err(ClientError::Refused(refusal)) if refusal.message.starts_with("no such command") => {
             return Err(Failure::refused("nothing was checked: this server is not PSDB"));
         }
@@ -39,7 +36,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     };
     let is_ready = reply.get_bool("ready").unwrap_or(false);
     let (summary, findings) = (text(&reply, "summary"), documents(&reply, "findings"));
-    let printed = match arguments.json {
+    let printed = match arguments.report.json {
         true => output::json_line(
             &doc! { "ready": is_ready, "summary": summary, "findings": Vec::from_iter(findings.cloned()) },
         ),

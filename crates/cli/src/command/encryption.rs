@@ -8,7 +8,7 @@ use bson::{Bson, Document, doc};
 use client::Client;
 
 use super::availability::documents;
-use crate::connection::ServerArgs;
+use crate::connection::ReportArgs;
 use crate::execute::number;
 use crate::failure::Failure;
 use crate::output;
@@ -30,26 +30,17 @@ pub(super) struct Arguments {
 enum Action {
     /// Show the master key of each node, and how much is not yet under its current data key.
     #[command(after_help = "Examples:\n  psdb encryption status")]
-    Status(Shown),
+    Status(ReportArgs),
     /// Let all nodes read their master key again, and use it from now on. No data is rewritten.
     #[command(
         after_help = "Examples:\n  psdb encryption rotate\n\nPut the new key before the old one first. The exit code is 0 when all nodes have changed their key."
     )]
-    Rotate(Shown),
+    Rotate(ReportArgs),
     /// Let all nodes rewrite their data under new data keys, and wait for that. They serve meanwhile.
     #[command(
         after_help = "Examples:\n  psdb encryption rewrite\n\nThe nodes continue after Ctrl-C and after a restart."
     )]
-    Rewrite(Shown),
-}
-
-#[derive(clap::Args)]
-struct Shown {
-    #[command(flatten)]
-    target: ServerArgs,
-    /// Print one JSON document.
-    #[arg(long)]
-    json: bool,
+    Rewrite(ReportArgs),
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {

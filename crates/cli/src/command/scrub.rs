@@ -5,7 +5,7 @@
 use bson::{Bson, Document, doc};
 
 use super::status::{documents, text};
-use crate::connection::ServerArgs;
+use crate::connection::ReportArgs;
 use crate::execute;
 use crate::failure::Failure;
 use crate::output;
@@ -18,16 +18,13 @@ use crate::output;
 )]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: ServerArgs,
-    /// Print one JSON document.
-    #[arg(long)]
-    json: bool,
+    report: ReportArgs,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let mut reply = arguments.target.connect()?.run_command("admin", doc! { "psdbScrub": 1 }).await?;
+    let mut reply = arguments.report.target.connect()?.run_command("admin", doc! { "psdbScrub": 1 }).await?;
     reply.remove("ok");
-    let printed = match arguments.json {
+    let printed = match arguments.report.json {
         true => output::json_line(&reply),
         false => output::say(Vec::from_iter(documents(&reply, "nodes").map(line)).join("\n")),
     };

@@ -11,7 +11,7 @@ use client::Client;
 pub(super) use super::availability::documents;
 use super::availability::{self, Copies, Outage};
 use super::{background_status, encryption, outlook, reshard_progress, stream_status};
-use crate::connection::{ServerArgs, database_names};
+use crate::connection::{ReportArgs, database_names};
 use crate::execute;
 use crate::failure::Failure;
 use crate::literal::print::printable;
@@ -38,10 +38,7 @@ const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
     psdb status --check > /dev/null || echo 'some data is unavailable'")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: ServerArgs,
-    /// Print one JSON document.
-    #[arg(long)]
-    json: bool,
+    report: ReportArgs,
     /// Refresh every second until Ctrl-C.
     #[arg(long)]
     watch: bool,
@@ -59,12 +56,12 @@ enum Level {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let client = arguments.target.connect()?;
+    let client = arguments.report.target.connect()?;
     let mut rates = Rates::default();
     let patience = if arguments.check.is_some() { ELECTION_TIME } else { Duration::ZERO };
     loop {
         let seen = read_status(&client, patience).await?;
-        let printed = if arguments.json {
+        let printed = if arguments.report.json {
             output::json_line(&seen)
         } else if arguments.watch {
             // The last line of the terminal stays empty, so that nothing scrolls.

@@ -53,7 +53,7 @@ pub(crate) struct Destination {
     pub(crate) security: Arc<Security>,
     /// Who must be there. `None` to connect without TLS.
     pub(crate) expected: Option<Expected>,
-    /// Whether to connect without TLS if it fails with TLS: nodes of the previous release do not know TLS.
+    /// Whether to connect without TLS if it fails with TLS: a converted cluster of version 1 has no certificates at first.
     pub(crate) is_plain_allowed: bool,
     /// What carries the connection in place of TCP.
     pub(crate) tunnel: Option<Arc<dyn Tunnel>>,

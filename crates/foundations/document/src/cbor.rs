@@ -4,6 +4,7 @@
 //! `base::Error`), alone or in lists, need the attribute `#[cbor(with = "document::cbor")]`. Always holds: received
 //! bytes are validated before they are used.
 
+use base::cbor::bytes::length;
 use base::cbor::owned;
 use base::limits::PEER_NESTING_MAX;
 use base::{Code, Error, Result};
@@ -48,11 +49,6 @@ pub fn decode_stored<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<DocBuf, 
 
 pub(crate) fn invalid(error: Error) -> minicbor::decode::Error {
     minicbor::decode::Error::message(error.message)
-}
-
-/// Decodes the length of an array.
-fn length(decoder: &mut Decoder<'_>) -> Result<u64, minicbor::decode::Error> {
-    decoder.array()?.ok_or_else(|| minicbor::decode::Error::message("an array without a length"))
 }
 
 impl<C> Encode<C> for DocBuf {

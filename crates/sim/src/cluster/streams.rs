@@ -13,7 +13,6 @@ use futures::future::BoxFuture;
 use router::command::{AggregateCommand, CursorId, CursorReply, FindCommand, GetMoreCommand, ReadSpec};
 use router::{CursorBackend, OperationContext, ReadBackend, Router};
 
-use super::check;
 use super::client::{THINGS, namespace};
 use super::cutoffs::ReadCopy;
 use crate::rpc::{CallFailure, call_router};
@@ -179,15 +178,10 @@ async fn open(
     router.aggregate(&OperationContext::default(), command).await
 }
 
-/// Whether a driver, or its application, opens the stream again. The last code is that of a cluster that is not upgraded yet.
+/// Whether a driver, or its application, opens the stream again.
 fn is_resumable(code: Code) -> bool {
-    let is_lost =
-        matches!(code, Code::CURSOR_NOT_FOUND | Code::SHUTDOWN_IN_PROGRESS | Code::INTERRUPTED_AT_SHUTDOWN);
-    is_lost
-        || matches!(
-            code,
-            Code::HOST_UNREACHABLE | Code::FAILED_TO_SATISFY_READ_PREFERENCE | Code::ILLEGAL_OPERATION
-        )
+    matches!(code, Code::CURSOR_NOT_FOUND | Code::SHUTDOWN_IN_PROGRESS | Code::INTERRUPTED_AT_SHUTDOWN)
+        || matches!(code, Code::HOST_UNREACHABLE | Code::FAILED_TO_SATISFY_READ_PREFERENCE)
 }
 
 /// The events of a transaction are adjacent, and have one time.
@@ -250,8 +244,6 @@ fn update(document: &mut Document, event: &Document) -> Option<()> {
 pub(super) struct Watchers {
     world: Arc<World>,
     followers: Vec<Follower>,
-    /// Whether they began before the first write. In a cluster of the previous version, they begin when it is upgraded.
-    have_all: bool,
     copies: Vec<ReadCopy>,
 }
 
@@ -261,18 +253,17 @@ impl Watchers {
         let mut followers = Vec::from_iter(
             [None, Some(THINGS)].into_iter().take(count).map(|of| Follower::new(world, of, None)),
         );
-        let have_all = check::catalog(world).is_some_and(|catalog| catalog.logging().is_on());
-        for follower in followers.iter_mut().filter(|_| have_all) {
+        for follower in &mut followers {
             follower.open().await.unwrap_or_else(|what| world.violation(what));
         }
-        Watchers { world: world.clone(), followers, have_all, copies: Vec::new() }
+        Watchers { world: world.clone(), followers, copies: Vec::new() }
     }
 
     /// Follows the streams until `work` is done.
     pub(super) async fn follow_during(&mut self, work: impl Future) {
         let world = &self.world;
         let follow = |follower| follow(world, follower); // The seeds that are known to find injected bugs keep their histories.
-        let is_copied = self.have_all && !self.followers.is_empty() && world.options.bug.0.is_none();
+        let is_copied = !self.followers.is_empty() && world.options.bug.0.is_none();
         let copying = async {
             while is_copied && self.copies.len() < COPIES_MAX {
                 crate::world::sleep_ms(10 + world.choose(500)).await;
@@ -296,15 +287,10 @@ impl Watchers {
             let checked = async {
                 // It was interrupted during a request.
                 follower.cursor = None;
-                if check::catalog(&self.world).is_some_and(|catalog| !catalog.logging().is_on())
-                    && follower.token.is_none()
-                {
-                    return Ok(());
-                }
                 follower.open().await?;
                 follower.check_against_replay().await?;
                 self.copies.iter().try_for_each(|copy| copy.check(&follower.events, THINGS))?;
-                if self.have_all { check_copy(&self.world, follower).await } else { Ok(()) }
+                check_copy(&self.world, follower).await
             };
             checked.await.unwrap_or_else(|what| self.world.violation(what));
         }

@@ -78,9 +78,7 @@ fn decode_blocks(
     decoder: &mut Decoder<'_>,
     message: &mut impl MessageBytes,
 ) -> Result<Vec<Bytes>, minicbor::decode::Error> {
-    let count =
-        decoder.array()?.ok_or_else(|| minicbor::decode::Error::message("an array without a length"))?;
-    (0..count).map(|_| Ok(message.part(decoder.bytes()?))).collect()
+    (0..base::cbor::bytes::length(decoder)?).map(|_| Ok(message.part(decoder.bytes()?))).collect()
 }
 
 impl Chunk {

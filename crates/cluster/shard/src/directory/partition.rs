@@ -149,13 +149,6 @@ impl Directory {
         }
     }
 
-    /// Notes a writer that does not know yet that the cluster has a directory. It asks every shard, so its directory shards too.
-    pub(crate) fn note_unregistered(&self, shard: ShardId) {
-        if let Some(partition) = self.partitions.lock().get_mut(&shard) {
-            partition.tables.clear();
-        }
-    }
-
     /// Called before a shard evaluates a probe. If another router has a grant, the prober's round may have begun before that was
     /// given. New fences make it begin again.
     pub(crate) async fn note_probe(&self, shard_ref: &ShardRef, probe: &Probe) -> Result<()> {

@@ -205,9 +205,6 @@ impl Participant {
     ) -> Result<OperationReply> {
         let reply = match cx.at.chosen() {
             None => {
-                if check.is_registered.is_none() {
-                    self.directory.note_unregistered(shard_ref.shard);
-                }
                 // It does not count as load, which a split would not reduce.
                 self.cluster
                     .replicas

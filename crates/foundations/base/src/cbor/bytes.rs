@@ -94,6 +94,6 @@ impl<A: BytesField, B: BytesField> BytesField for (A, B) {
 }
 
 /// Decodes the length of an array. Nodes never send arrays of indefinite length.
-fn length(decoder: &mut Decoder<'_>) -> Result<u64, minicbor::decode::Error> {
+pub fn length(decoder: &mut Decoder<'_>) -> Result<u64, minicbor::decode::Error> {
     decoder.array()?.ok_or_else(|| minicbor::decode::Error::message("an array without a length"))
 }

@@ -79,7 +79,7 @@ pub struct KeyCheck {
     /// What that transaction has staged in this shard.
     #[n(3)]
     pub staged: Option<Layer>,
-    /// Whether the keys are registered in the key directory.
+    /// Always true. Without it, a node of the last release forgets its tables of the key directory.
     #[n(4)]
     pub is_registered: Option<bool>,
 }

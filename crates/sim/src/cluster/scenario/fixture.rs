@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use base::versions::SUPPORTED;
 use base::{NodeId, Result, SessionId, ShardId};
-use bson::{Document, doc};
-use catalog::NodeFacts;
+use bson::{Bson, Document, doc};
+use catalog::{NodeFacts, SettingChange};
 use query::transaction::TransactionStep;
 use router::command::{FindCommand, ReadSpec, WriteCommand, WriteReply, WriteStatement};
 use router::peer::{Operation, PeerReply, PeerRequest, Peers};
@@ -135,6 +135,11 @@ impl Fixture {
             (namespace(collection), ShardSelector::Hash(hash), boot::facts(to.get()).name);
         self.command(|router, cx| async move { router.move_shard(&cx, &namespace, &shard, &name).await })
             .await
+    }
+
+    pub(super) async fn set(&self, name: &str, value: impl Into<Bson>) -> Outcome {
+        let change = SettingChange::set(name, value).map_err(|error| error.message)?;
+        self.command(|router, _| async move { router.change_settings(vec![change]).await }).await.map(drop)
     }
 
     pub(super) async fn split(&self, collection: &str) -> Outcome {

@@ -5,16 +5,13 @@ use std::collections::BTreeSet;
 use base::NodeId;
 use base::id::CATALOG_SHARD;
 use bson::{Document, doc};
-use catalog::SettingChange;
-use catalog::settings::CHANGE_LOG_SECONDS;
+use catalog::settings::{CHANGE_LOG_ENABLED, CHANGE_LOG_SECONDS};
 use futures::join;
 use query::transaction::TransactionStep;
 use router::command::{ReadSpec, UpdateSpec, UpdateStatement, WriteStatement};
 use router::peer::{Operation, PeerRequest};
 use router::read_time::ReadAt;
-use router::{
-    ClusterBackend, DefinitionBackend, FIRST_NODE, OperationContext, ShardRequest, ShardingBackend,
-};
+use router::{DefinitionBackend, FIRST_NODE, OperationContext, ShardRequest, ShardingBackend};
 
 use super::Outcome;
 use super::fixture::{
@@ -221,8 +218,7 @@ pub(super) async fn the_log_is_trimmed(fixture: &Fixture) -> Outcome {
     while follower.events.is_empty() {
         follower.poll(100).await?;
     }
-    let change = SettingChange::set(CHANGE_LOG_SECONDS.name, 2).map_err(|error| error.message)?;
-    fixture.command(|router, _| async move { router.change_settings(vec![change]).await }).await?;
+    fixture.set(CHANGE_LOG_SECONDS.name, 2).await?;
     sleep_ms(6_000).await;
     follower.successor().catch_up().await?;
     // The router of an open stream still has the event in memory.
@@ -265,9 +261,12 @@ pub(super) async fn a_transaction_deletes_what_it_has_inserted(fixture: &Fixture
     expect_events(&mut follower, &[("insert", PARTICIPANT), halves, halves, ("delete", PARTICIPANT)]).await
 }
 
-/// Its statements have no events if the cluster had the previous version.
+/// Its statements have no events, because the log was off.
 pub(super) async fn a_transaction_begins_before_the_log(fixture: &Fixture) -> Outcome {
+    fixture.set(CHANGE_LOG_ENABLED.name, false).await?;
+    sleep_ms(2_000).await;
     let transaction = fixture.increment_both(1).await?;
+    fixture.set(CHANGE_LOG_ENABLED.name, true).await?;
     let mut follower = follow(fixture, None).await?;
     transaction.commit().await?;
     follower.check_against_replay().await?;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use base::{Author, NodeId, Stamp};
 use bson::doc;
 use catalog::settings::{HISTORY_DROP_MIN_SECONDS, HISTORY_ENABLED};
-use catalog::{CollectionOptions, Command, SettingChange};
+use catalog::{CollectionOptions, Command};
 use futures::join;
 use router::command::history::{Choice, UndoCommand};
 use router::command::{CreateCommand, Scope};
 use router::peer::{Operation, OperationReply, PeerReply, PeerRequest};
-use router::{ClusterBackend, DefinitionBackend, HistoryBackend, OperationContext, Router};
+use router::{DefinitionBackend, HistoryBackend, OperationContext, Router};
 
 use super::Outcome;
 use super::fixture::{
@@ -173,11 +173,8 @@ async fn drop_and_create(fixture: &Fixture, is_held: fn(&Command) -> bool) -> Ou
 /// Turns the history on, also in an upgraded cluster.
 async fn keep_everything(fixture: &Fixture) -> Outcome {
     fixture.upgrade().await?;
-    let change = |router: Arc<Router>| async move {
-        let age = SettingChange::set(HISTORY_DROP_MIN_SECONDS.name, 0)?;
-        router.change_settings(vec![SettingChange::set(HISTORY_ENABLED.name, true)?, age]).await
-    };
-    Ok(fixture.call(OTHER_ROUTER, change).await?)
+    fixture.set(HISTORY_ENABLED.name, true).await?;
+    fixture.set(HISTORY_DROP_MIN_SECONDS.name, 0).await
 }
 
 async fn stamped(fixture: &Fixture) -> Outcome<(OperationContext, Stamp)> {
