@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use base::SessionId;
+use base::{Code, SessionId};
 use bson::{Document, doc};
 use futures::future::BoxFuture;
 use router::command::{FindCommand, ReadSpec, WriteCommand};
@@ -175,9 +175,10 @@ impl Client {
     /// Commits a transaction. Asks other routers until one of them knows the outcome.
     pub(super) async fn commit(&mut self, number: i64) -> Ended {
         let Some(token) = self.recovery_token(number).await else { return Ended::Aborted };
+        // Some drivers keep no token if the cluster looks like a replica set.
+        let mut has_token = number % 3 != 0;
         loop {
-            // Some drivers keep no token if the cluster looks like a replica set.
-            let token = Some(token.clone()).filter(|_| number % 3 != 0);
+            let token = Some(token.clone()).filter(|_| has_token);
             let cx = self.transaction(number, false);
             let commit = |router: Arc<Router>| -> BoxFuture<'static, _> {
                 Box::pin(async move { router.commit_transaction(&cx, token.as_ref()).await })
@@ -190,6 +191,10 @@ impl Client {
                 Ok(()) if self.world.chance(20) => self.node = self.world.pick(&self.world.members()),
                 Ok(()) => return Ended::Committed,
                 Err(CallFailure::Refused(error)) if aborts_transaction(&error) => return Ended::Aborted,
+                // Each shard that was asked has a record of the transaction. If one of them is dropped, only the token finds the outcome.
+                Err(CallFailure::Refused(error)) if error.code == Code::QUERY_PLAN_KILLED && !has_token => {
+                    has_token = true;
+                }
                 Err(failure) => self.wait_after(&failure).await,
             }
         }

@@ -123,6 +123,10 @@ async fn fail_over(fixture: &Fixture, group: Group, counter: i32) -> Outcome {
             let is_stale = view.applied_index().is_ok_and(|applied| applied < needed);
             expect("whether a read lacks committed entries", is_stale, false)?;
         }
+        if began.elapsed() > FAILOVER / 2 {
+            // With this disk, a full log alone can take longer than a failover.
+            secondary.heal_disk();
+        }
         sleep_ms(5).await;
     }
     secondary.heal_disk();
