@@ -80,7 +80,7 @@ def worst(ratios: dict[str, tuple[float, float]]) -> list[str]:
 
 @measured_by(
     f"delays {BOTH} --tpcc {{tpcc}} --seconds 5",
-    prepared="The 12 shards are created before the load, without a shard key. Each row has a warm-up. TPC-C has a twentieth of its data.",
+    prepared="The 12 shards are created before the load, without a shard key. Each row has a warm-up. TPC-C has a fiftieth of its data.",
     fits_in_memory="Yes, in each server's default cache.",
     minutes=25,
 )

@@ -11,7 +11,7 @@ from .application import WARM_UP_S, Application, Outcome, Turn
 
 WAREHOUSES = 4
 # Less data shortens the load. The warehouses and districts, where most conflicts arise, stay as many.
-TPCC_SCALE_FACTOR = 20
+TPCC_SCALE_FACTOR = 50
 TPCC_CLIENTS_MAX = 8
 YCSB_DOCUMENTS = 10_000
 YCSB_LOADERS = 4
