@@ -14,9 +14,11 @@ use cluster::command::{
 };
 use cluster::context::read_time::ReadAt;
 use cluster::resolve::live_indexes;
+use replica::bugs::Bug;
 
 use crate::coordinator::Coordinator;
 use crate::transactions::Repeats;
+use crate::transactions::dependencies::note_reads;
 
 impl Coordinator {
     /// `find` with read concern `snapshot`.
@@ -28,7 +30,12 @@ impl Coordinator {
         }
         let command = &command;
         let find = |cx| async move { self.reads.find(&cx, command.clone()).await };
-        self.read_at_time(cx, &command.namespace, Repeats::default(), find).await
+        let (chosen, reply) =
+            self.transactions.run_at_time(cx, &command.namespace, (Repeats::default(), None), find).await?;
+        let is_accounted = note_reads(&self.cluster, &chosen, command, &reply).await
+            || self.cluster.host.has_bug(Bug::CounterAfterScan);
+        chosen.complete_with(is_accounted);
+        Ok(reply)
     }
 
     /// `aggregate` with read concern `snapshot`. One that writes is not repeated.
