@@ -34,7 +34,7 @@ impl Coordinator {
             self.transactions.run_at_time(cx, &command.namespace, (Repeats::default(), None), find).await?;
         let is_accounted = note_reads(&self.cluster, &chosen, command, &reply).await
             || self.cluster.host.has_bug(Bug::CounterAfterScan);
-        chosen.complete_with(is_accounted);
+        self.transactions.complete(chosen, is_accounted);
         Ok(reply)
     }
 
@@ -84,7 +84,7 @@ impl Coordinator {
         read: impl Fn(OperationContext) -> F,
     ) -> Result<T> {
         let (chosen, reply) = self.transactions.run_at_time(cx, namespace, (repeats, None), read).await?;
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(reply)
     }
 
@@ -107,7 +107,7 @@ impl Coordinator {
             // Also if an earlier attempt has left it.
             writes.add_new(record.id);
         }
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(())
     }
 
@@ -133,7 +133,7 @@ impl Coordinator {
         }
         let reply = self.definitions.create_indexes(&now, command).await?;
         self.note_created(&chosen, &namespace).await?;
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(reply)
     }
 
@@ -162,7 +162,7 @@ impl Coordinator {
     ) -> Result<CursorReply> {
         let chosen = self.transactions.at_read_time(cx).await?;
         let reply = self.get_more(&chosen, command).await?;
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(reply)
     }
 }

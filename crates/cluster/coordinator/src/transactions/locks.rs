@@ -1,4 +1,4 @@
-//! Asks the primaries for the locks of documents that a transaction has written on this node's copies
+//! Asks the primaries for the locks of documents that a transaction has written on this node's copies, or that are no longer its counters
 //! (`docs/decisions/158-transactions-on-the-router.md`).
 //!
 //! Always holds: a refusal aborts the transaction at once. Any other failure only loses the lock.
@@ -24,9 +24,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 impl Transactions {
     /// Asks for the locks of the statement that has just been executed, and does not wait for them.
-    pub(crate) fn request_locks(&self, cx: &OperationContext) {
+    pub(super) fn request_locks(&self, cx: &OperationContext) {
         let Some((at, writes)) = cx.at.chosen().zip(cx.at.writes()) else { return };
-        let (unlocked, cluster) = (writes.take_unlocked(), &self.cluster);
+        let (unlocked, cluster) = (writes.take_unlocked(self.cluster.host.injected_bug()), &self.cluster);
         let wanted =
             writes.owner().filter(|_| !unlocked.is_empty() && !cluster.host.has_bug(Bug::LockNotRequested));
         let Some((owner, pending)) =

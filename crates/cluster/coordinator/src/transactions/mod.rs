@@ -88,19 +88,6 @@ impl Chosen {
     fn repeat(mut self) {
         self.running.iter_mut().for_each(|running| running.is_repeated = true);
     }
-
-    /// The statement has succeeded, so its transaction goes on.
-    pub(crate) fn complete(self) {
-        self.complete_with(false);
-    }
-
-    /// The same for a statement that may be accounted for (`dependencies`).
-    pub(crate) fn complete_with(self, is_accounted: bool) {
-        if let Some(running) = self.running {
-            self.cx.at.writes().filter(|_| !is_accounted).inspect(|writes| writes.allow_counters(false));
-            running.complete(&self.cx);
-        }
-    }
 }
 
 /// The transactions of this node's clients, from their first statement to their outcome.
@@ -347,7 +334,7 @@ impl Transactions {
                 self.registry.begin_commit(id, Arc::clone(&at))?;
                 self.cluster.own_copies.note_transaction(&at);
                 let bug = self.cluster.host.injected_bug();
-                let lacks_lock = at.writes.as_ref().is_some_and(|writes| writes.settle_counters(bug));
+                let has_counters = at.writes.as_ref().is_some_and(|writes| writes.settle_counters(bug));
                 // The commit goes on if its client disconnects. Otherwise a short timeout of a driver would abort the transaction,
                 // and others would wait for what it has prepared. The deadline and the limit of attempts still apply.
                 let cx = &OperationContext { interrupt: base::Interrupt::new(), ..cx.clone() };
@@ -359,7 +346,7 @@ impl Transactions {
                     Err(NotCommitted::Aborted(error)) => {
                         self.registry.enter(id, Phase::Aborted);
                         self.registry.count_conflict(&error);
-                        if lacks_lock {
+                        if has_counters {
                             self.registry.note_counter_loss(id, self.cluster.clock.monotonic());
                         }
                         Err(refused(number, error))
@@ -597,6 +584,15 @@ impl Transactions {
                 tracing::debug!(%error, "the end of a transaction is left to its shards");
             }
         }));
+    }
+
+    /// The statement has succeeded, so its transaction goes on. It keeps its counters only if the statement `is_accounted` for (`dependencies`).
+    pub(crate) fn complete(&self, Chosen { cx, running }: Chosen, is_accounted: bool) {
+        if let Some(running) = running {
+            cx.at.writes().filter(|_| !is_accounted).inspect(|writes| writes.allow_counters(false));
+            self.request_locks(&cx);
+            running.complete(&cx);
+        }
     }
 
     /// See `router::TransactionBackend::is_transaction_open`.

@@ -160,7 +160,8 @@ impl Writes {
             ((chosen, OperationReply::Write(reply)), Operation::Write(command)) => {
                 // An error of one statement aborts the transaction.
                 if reply.write_errors.is_empty() || is_tolerant {
-                    chosen.complete_with(depends_only_on_writes(&self.cluster, command, &reply));
+                    self.transactions
+                        .complete(chosen, depends_only_on_writes(&self.cluster, command, &reply));
                 }
                 Ok(reply)
             }
@@ -178,7 +179,7 @@ impl Writes {
         let namespace = command.namespace.clone();
         match self.execute_in_transaction(cx, &namespace, create, &Operation::FindAndModify(command)).await? {
             (chosen, OperationReply::FindAndModify(reply)) => {
-                chosen.complete();
+                self.transactions.complete(chosen, false);
                 Ok(reply)
             }
             (_, other) => Err(unexpected(&other)),
@@ -212,7 +213,6 @@ impl Writes {
             .run_at_time(cx, namespace, (Repeats::default(), Some(operation)), execute)
             .await?;
         self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
-        self.transactions.request_locks(&chosen);
         self.transactions.between_statements(&chosen).await?;
         Ok((chosen, reply))
     }

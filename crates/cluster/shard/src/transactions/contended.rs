@@ -41,6 +41,8 @@ struct Document {
     /// On the node of the primary, once a counter has come with its commit: the last transactions that have lost to counters.
     outrun: Option<Vec<TransactionId>>,
     favoured: Option<(SessionId, MonoTime)>,
+    /// Until then, the first statement of a transaction takes the lock, because one without the lock has lost to counters.
+    is_locked_until: MonoTime,
 }
 
 impl Contended {
@@ -53,16 +55,18 @@ impl Contended {
         });
     }
 
-    /// How often a document was a counter lately, with this use. `None` if it is not contended.
+    /// How often a document was a counter lately, with this use. `None` if it is not contended, or if a statement that `may_wait` should take its lock.
     pub(super) fn count_use(
         &self,
         now: MonoTime,
         shard: ShardId,
         key: &Bytes,
         session: SessionId,
+        may_wait: bool,
     ) -> Option<u32> {
         self.with(now, shard, key, |document| {
-            (document.losers.len() >= LOSERS_MIN).then_some(())?;
+            (document.losers.len() >= LOSERS_MIN && !(may_wait && now < document.is_locked_until))
+                .then_some(())?;
             if document.last_user.replace(session) != Some(session) {
                 document.until = now + REMEMBERED;
             }
@@ -102,6 +106,15 @@ impl Contended {
             if !outrun.contains(&loser) {
                 outrun.insert(0, loser);
                 outrun.truncate(2 * LOSERS_MIN);
+            }
+        });
+    }
+
+    /// Notes that a transaction has lost a document that it has written without a lock. Its next attempt may come in any session.
+    pub(super) fn note_unlocked_loss(&self, now: MonoTime, shard: ShardId, key: &Bytes) {
+        self.with(now, shard, key, |document| {
+            if document.outrun.is_some() {
+                document.is_locked_until = now + REMEMBERED;
             }
         });
     }
@@ -154,5 +167,55 @@ impl Contended {
         let document = documents.entry((shard, Bytes::copy_from_slice(key))).or_default();
         document.until = now + REMEMBERED;
         Some(change(document))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHARD: ShardId = ShardId(100);
+    static KEY: Bytes = Bytes::from_static(b"key");
+
+    fn at(ms: u64) -> MonoTime {
+        MonoTime(Duration::from_millis(ms))
+    }
+
+    fn transaction(session: u8) -> TransactionId {
+        TransactionId { session: SessionId([session; 16]), number: 1 }
+    }
+
+    fn lost_by(sessions: &[u8]) -> Contended {
+        let contended = Contended::default();
+        sessions
+            .iter()
+            .for_each(|session| contended.note_lost_increment(at(0), SHARD, &KEY, transaction(*session)));
+        contended
+    }
+
+    fn counts(contended: &Contended, ms: u64, session: u8, may_wait: bool) -> bool {
+        contended.count_use(at(ms), SHARD, &KEY, transaction(session).session, may_wait).is_some()
+    }
+
+    #[test]
+    fn a_document_is_contended_after_three_losers_and_while_several_sessions_increment_it() {
+        assert!(!counts(&lost_by(&[1, 2, 2]), 0, 1, false));
+        let contended = lost_by(&[1, 2, 3]);
+        let uses = [(1_000, 1), (2_500, 2), (4_000, 2), (4_600, 2)];
+        assert_eq!(
+            uses.map(|(ms, session)| counts(&contended, ms, session, false)),
+            [true, true, true, false]
+        );
+    }
+
+    #[test]
+    fn first_statements_take_the_lock_for_a_while_after_a_loss_to_counters() {
+        let contended = lost_by(&[1, 2, 3]);
+        contended.note_unlocked_loss(at(0), SHARD, &KEY);
+        assert!(counts(&contended, 0, 1, true), "no counter has been committed");
+        contended.admit(at(0), SHARD, &KEY, transaction(1).session);
+        contended.note_unlocked_loss(at(0), SHARD, &KEY);
+        assert_eq!([true, false].map(|may_wait| counts(&contended, 1_000, 2, may_wait)), [false, true]);
+        assert!(counts(&contended, 2_000, 1, true));
     }
 }

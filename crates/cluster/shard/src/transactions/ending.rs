@@ -106,7 +106,10 @@ impl Participant {
         if !is_counting && is_conflict(&reply) {
             let (now, documents) =
                 (self.cluster.clock.monotonic(), documents.iter().flat_map(|all| all.iter()));
-            documents.for_each(|change| self.contended.note_outrun(now, shard_ref.shard, &change.key, id));
+            for DocumentChange { key, .. } in documents {
+                self.contended.note_outrun(now, shard_ref.shard, key, id);
+                self.contended.note_unlocked_loss(now, shard_ref.shard, key);
+            }
         }
         if is_last {
             self.open.end(id, shard_ref.shard);
@@ -181,7 +184,7 @@ impl Participant {
     }
 
     /// The documents that the transaction has changed, with their versions in its snapshot. `None` if the shard has lost its
-    /// state at that time.
+    /// state at that time, or if counters cannot rely on that state.
     async fn transaction_changes(
         &self,
         cx: &OperationContext,
@@ -200,6 +203,10 @@ impl Participant {
                 }
                 Err(error) => return Err(error),
             };
+        if state.epoch != shard_ref.since && writes.is_counting(shard_ref.shard) {
+            // After a rename, the statements would now find another collection.
+            return Ok(None);
+        }
         let snapshot = match self.cluster.host.has_bug(Bug::VersionsNotCompared) {
             true => self.cluster.replicas.shard_of(shard_ref)?.read().await?.0,
             false => snapshot,

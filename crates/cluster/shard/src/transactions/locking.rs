@@ -5,7 +5,7 @@
 use base::{Code, Result};
 use bytes::Bytes;
 use cluster::OperationContext;
-use cluster::context::transaction::{Counter, Unlocked, WriteBuffer};
+use cluster::context::transaction::{Counter, Locking, Unlocked, WriteBuffer};
 use cluster::resolve::ShardRef;
 use document::Value;
 use futures::FutureExt;
@@ -59,7 +59,13 @@ impl Participant {
         let increment = writes.owner().zip(incremented(&evaluated, &keys)).filter(|_| writes.may_count());
         let now = self.cluster.clock.monotonic();
         if let Some((owner, key)) = increment
-            && let Some(uses) = self.contended.count_use(now, shard, key, owner.id.session)
+            && let Some(uses) = self.contended.count_use(
+                now,
+                shard,
+                key,
+                owner.id.session,
+                writes.locking() == Some(Locking::Wait),
+            )
             && let Some(counter) = counter_of(cx, &evaluated, key, uses)
         {
             writes.add_counter(shard, counter);
@@ -90,6 +96,8 @@ impl Participant {
         let locked = self.lock(cx, shard_ref, snapshot.view.as_ref(), writes, keys).await;
         if let Some(owner) = writes.owner().filter(|_| is_conflict(&locked)) {
             self.open.end(owner.id, shard_ref.shard);
+            let now = self.cluster.clock.monotonic();
+            keys.iter().for_each(|key| self.contended.note_unlocked_loss(now, shard_ref.shard, key));
         }
         locked
     }
@@ -170,7 +178,8 @@ fn incremented<'k>(evaluated: &Evaluated<'_>, new: &'k [Bytes]) -> Option<&'k By
     let (statement, [key], [result]) = (evaluated.update?, new, evaluated.results) else { return None };
     let UpdateSpec::Document(operators) = &statement.update else { return None };
     let (target, operators) = (&statement.target, operators.as_doc());
-    let is_simple = |name| matches!(name, "$inc" | "$set" | "$currentDate" | "$min" | "$max");
+    let is_simple =
+        |name| matches!(name, "$inc" | "$set" | "$setOnInsert" | "$currentDate" | "$min" | "$max");
     // Operators at the top of a filter may need a text index, or run a script.
     let has_operator =
         target.filter.iter().flat_map(|filter| filter.as_doc().iter()).any(|(name, _)| name.starts_with('$'));

@@ -10,8 +10,10 @@ use router::FIRST_NODE;
 
 use super::Outcome;
 use super::fixture::{
-    ANCHOR, ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, insertion,
+    ANCHOR, ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment,
+    insertion,
 };
+use super::replacements::rename;
 use super::sessions::Session;
 use crate::cluster::client::update_statement;
 use crate::rpc::CallFailure;
@@ -72,6 +74,31 @@ pub(super) async fn two_transactions_read_their_counter(fixture: &Fixture) -> Ou
     }
     expect_one_commit(&sessions).await?;
     fixture.expect(PARTICIPANT, &[1]).await
+}
+
+pub(super) async fn a_collection_is_renamed_that_was_read(fixture: &Fixture) -> Outcome {
+    let mut session = fixture.session(contend(fixture).await?);
+    session.find(ANCHOR, &doc! { "_id": 0 }).await?;
+    session.update(PARTICIPANT, doc! { "_id": 0 }, one_more()).await?;
+    rename(fixture, ANCHOR, "renamed").await?;
+    fixture.write(PARTICIPANT, increment()).await?;
+    expect("whether the transaction is committed", session.commit().await, false)
+}
+
+/// The scan makes the counter an ordinary write, so the transaction needs the lock after all.
+pub(super) async fn a_scan_follows_an_increment(fixture: &Fixture) -> Outcome {
+    let node = contend(fixture).await?;
+    let [mut first, mut second] = [node; 2].map(|node| fixture.session(node));
+    first.update(PARTICIPANT, doc! { "_id": 0 }, one_more()).await?;
+    first.find(ANCHOR, &doc! {}).await?;
+    sleep_ms(100).await;
+    // If this fails, so does the commit.
+    let _ = second.update(PARTICIPANT, doc! { "_id": 0 }, one_more()).await;
+    expect(
+        "the commits of the second and the first transaction",
+        (second.commit().await, first.commit().await),
+        (false, true),
+    )
 }
 
 /// Buyers increment two counters in any order, and one of them needs the exact value. A node crashes meanwhile.

@@ -2,6 +2,7 @@
 
 use base::{CollectionId, LogIndex, ShardId};
 use bytes::Bytes;
+use replica::bugs::InjectedBug;
 
 use super::{Buffered, WriteBuffer};
 
@@ -70,8 +71,15 @@ impl WriteBuffer {
         self.state.lock().unlocked.push(unlocked);
     }
 
-    /// The documents of the last statement that have no locks yet.
-    pub fn take_unlocked(&self) -> Vec<Unlocked> {
-        std::mem::take(&mut self.state.lock().unlocked)
+    /// The documents that have no locks yet: those of the last statement, and those that it has made ordinary writes.
+    pub fn take_unlocked(&self, bug: InjectedBug) -> Vec<Unlocked> {
+        let state = &mut *self.state.lock();
+        let mut unlocked = std::mem::take(&mut state.unlocked);
+        unlocked.extend(state.take_ordinary(bug).into_iter().map(|(shard, key)| Unlocked {
+            shard,
+            keys: vec![key],
+            is_increment: false,
+        }));
+        unlocked
     }
 }

@@ -130,29 +130,17 @@ impl WriteBuffer {
         }
     }
 
-    /// Decides at the commit which counters count. If any does, the shards that were only read take part too. Returns whether a
-    /// document was written without a lock.
+    /// Gives the counters to their shards for the commit. If there is one, the shards that were only read take part too. Returns whether there is.
     pub fn settle_counters(&self, bug: InjectedBug) -> bool {
         let anchor = self.anchor();
         let state = &mut *self.state.lock();
-        let is_staged = state.shards.values().any(|writes| writes.content.staging.is_some());
-        let (all, reads) =
-            (std::mem::take(&mut state.counters.of_shards), std::mem::take(&mut state.counters.reads));
-        let lacks_lock = !all.is_empty();
-        for (shard, counter) in
-            all.into_iter().flat_map(|(shard, own)| own.into_iter().map(move |one| (shard, one)))
-        {
-            let is_read = reads.get(&shard).is_some_and(|(_, keys)| keys.contains(&counter.key));
-            let counts = state.counters.are_allowed
-                && !is_staged
-                && state.has_only(shard, &counter)
-                && (!is_read || bug.is(Bug::CounterWasRead));
-            if counts {
-                state.counters.settled.entry(shard).or_default().counters.push(counter);
-            }
-        }
-        state.counters.are_allowed = false;
-        if !state.counters.settled.is_empty() && !bug.is(Bug::CounterWithoutReads) {
+        state.take_ordinary(bug);
+        let Counters { are_allowed, of_shards, reads, settled, .. } = &mut state.counters;
+        let own = std::mem::take(of_shards).into_iter().filter(|(_, counters)| !counters.is_empty());
+        *settled = own.map(|(shard, counters)| (shard, Counting { counters, reads: Vec::new() })).collect();
+        let (has_any, reads) = (!settled.is_empty(), std::mem::take(reads));
+        *are_allowed = false;
+        if has_any && !bug.is(Bug::CounterWithoutReads) {
             state.counters.anchor = anchor.map(|anchor| (u32::MAX, anchor.shard));
             for (address, mut keys) in reads.into_values() {
                 let written = &state.writes_mut(address).content.changes;
@@ -160,7 +148,7 @@ impl WriteBuffer {
                 state.counters.settled.entry(address.shard).or_default().reads = Vec::from_iter(keys);
             }
         }
-        lacks_lock
+        has_any
     }
 
     /// Whether the commit in a shard has counters, or reads on which counters depend.
@@ -175,6 +163,26 @@ impl WriteBuffer {
 }
 
 impl Buffered {
+    /// Removes the counters that have become ordinary writes. Returns their documents.
+    pub(super) fn take_ordinary(&mut self, bug: InjectedBug) -> Vec<(ShardId, Bytes)> {
+        let (mut all, mut ordinary) = (std::mem::take(&mut self.counters.of_shards), Vec::new());
+        for (shard, counters) in &mut all {
+            let counts = |counter: &Counter| {
+                let is_read =
+                    self.counters.reads.get(shard).is_some_and(|(_, keys)| keys.contains(&counter.key));
+                self.counters.are_allowed
+                    && self.shards.values().all(|writes| writes.content.staging.is_none())
+                    && self.has_only(*shard, counter)
+                    && (!is_read || bug.is(Bug::CounterWasRead))
+            };
+            ordinary.extend(
+                counters.extract_if(.., |counter| !counts(counter)).map(|counter| (*shard, counter.key)),
+            );
+        }
+        self.counters.of_shards = all;
+        ordinary
+    }
+
     /// Whether the change of a document is that of its counter.
     fn has_only(&self, shard: ShardId, Counter { key, written, .. }: &Counter) -> bool {
         let value = self.shards.get(&shard).and_then(|writes| writes.content.changes.get(key)?.as_ref());
