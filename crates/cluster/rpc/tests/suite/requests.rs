@@ -44,7 +44,6 @@ fn insert(megabytes: usize) -> PeerRequest {
         stamp: None,
         written: None,
         lock_wait_us: None,
-        takes_vouch: None,
     }))
 }
 

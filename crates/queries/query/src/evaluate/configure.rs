@@ -15,19 +15,20 @@ use super::locks::busy;
 use super::maintain::Maintainer;
 use super::scratch::Scratch;
 use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, split};
-use crate::encoding;
+use crate::encoding::{self, Count};
 use crate::index::Checkpoint;
 use crate::series::source_index;
+use crate::staged::Area;
 use crate::state::{Layout, ShardIndex, ShardState};
 
 pub(super) fn change(
     state: &ShardState,
-    derived: &Derived<'_>,
+    count: Count,
     reader: &dyn Reader,
     change: &ConfigChange,
 ) -> Result<Evaluation, Fault> {
     let (mut new, mut batch) = (state.clone(), KvBatch::default());
-    if let Err(error) = apply(&mut new, derived, change) {
+    if let Err(error) = apply(&mut new, count, change) {
         return Ok(Evaluation::refused(error));
     }
     if let ConfigChange::AddIndex(spec) | ConfigChange::BeginIndex(spec) = change
@@ -50,12 +51,12 @@ fn remove_checkpoint(reader: &dyn Reader, index: IndexId, batch: &mut KvBatch) -
     Ok(())
 }
 
-fn apply(state: &mut ShardState, derived: &Derived<'_>, change: &ConfigChange) -> base::Result<()> {
+fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::Result<()> {
     match change {
         ConfigChange::AddIndex(spec) => {
             if state.index(spec.id).is_none() {
                 // The prepared documents were not checked against this index.
-                if derived.locks.has_writes() {
+                if !state.prepared.is_empty() || state.staged.iter().any(Area::is_locking) {
                     return Err(busy());
                 }
                 let indexes = Arc::make_mut(&mut state.indexes);
@@ -70,10 +71,10 @@ fn apply(state: &mut ShardState, derived: &Derived<'_>, change: &ConfigChange) -
         }
         ConfigChange::BeginIndex(spec) => {
             let is_complete =
-                derived.count.documents == 0 && state.staged.is_empty() && state.index(spec.id).is_none();
-            apply(state, derived, &ConfigChange::AddIndex(spec.clone()))?;
+                count.documents == 0 && state.staged.is_empty() && state.index(spec.id).is_none();
+            apply(state, count, &ConfigChange::AddIndex(spec.clone()))?;
             if is_complete {
-                apply(state, derived, &ConfigChange::MarkReady(spec.id))?;
+                apply(state, count, &ConfigChange::MarkReady(spec.id))?;
             }
         }
         ConfigChange::MarkReady(id) => {
@@ -176,7 +177,7 @@ fn fill_all(
         documents += 1;
         if is_global {
             // A transaction may have given the document's keys to one in another shard.
-            maintainer.locks.check_unwritten(scratch.reader(), key)?;
+            maintainer.locks.check_document(scratch.reader(), key)?;
         }
         let Some(value) = scratch.get(key)? else { continue };
         let document = encoding::decode_document(key, &value)?.document;
