@@ -8,16 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::{Code, Namespace, NodeId, Result, SessionId};
+use base::{Code, Namespace, NodeId, Result, SessionId, Stamp, StatementId};
 use bson::{Bson, Document, doc};
 use catalog::{CollectionOptions, IndexSpec};
 use document::DocBuf;
 use document::sort::SortDirection;
 use futures::future::BoxFuture;
+use router::command::history::{Choice, UndoCommand};
 use router::command::{
     CountCommand, CreateCommand, CreateIndexesCommand, FindAndModifyCommand, FindAndModifyReply, FindCommand,
-    IndexSelector, ReadMode, ReadPreference, ReadSpec, UpdateSpec, UpdateStatement, WriteCommand, WriteReply,
-    WriteStatement,
+    IndexSelector, ReadMode, ReadPreference, ReadSpec, Scope, UpdateSpec, UpdateStatement, WriteCommand,
+    WriteReply, WriteStatement,
 };
 use router::{DefinitionBackend, OperationContext, ReadBackend, Router, WriteBackend};
 
@@ -689,6 +690,29 @@ pub(crate) fn upsert_statement(filter: Document, change: Document) -> WriteState
 
 pub(crate) fn delete_statement(filter: Document) -> WriteStatement {
     WriteStatement::Delete(Box::new(ReadSpec { limit: Some(1), ..ReadSpec::matching(encode(&filter)) }))
+}
+
+/// The statements in these ranges of ids, or all if there is no range.
+pub(crate) fn choice_of(ids: Vec<(StatementId, StatementId)>) -> Choice {
+    let scope = Scope::Everything;
+    Choice { scope, ids, loops: Vec::new(), user: None, application: None, since: None, until: None }
+}
+
+/// The undo of one statement, without options.
+pub(crate) fn undo_command(stamp: &Stamp) -> UndoCommand {
+    UndoCommand {
+        choice: choice_of(vec![(stamp.statement, stamp.statement)]),
+        as_of: None,
+        is_dry_run: false,
+        is_forced: false,
+        is_partial: false,
+        removes_anyway: false,
+        merges: false,
+        is_atomic: None,
+        new_name: None,
+        listed: 0..10,
+        fields: encode(&doc! {}),
+    }
 }
 
 /// Whether an insert has failed because its seat is taken, or was at an earlier attempt.

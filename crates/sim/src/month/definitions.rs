@@ -9,15 +9,15 @@ use base::{Code, Namespace};
 use bson::doc;
 use catalog::{IndexSpec, SearchIndexKind};
 use document::sort::SortDirection;
-use router::command::history::{Choice, UndoCommand};
-use router::command::{CreateIndexesCommand, RenameCommand, RenameTarget, Scope};
+use router::command::history::UndoCommand;
+use router::command::{CreateIndexesCommand, RenameCommand, RenameTarget};
 use router::{
     DefinitionBackend, HistoryBackend, OperationContext, SearchIndexChange, ShardRequest, ShardingBackend,
 };
 
 use super::clients::{Collection, DATABASES, MARKED, SERIAL, stamped};
 use super::operator::{NotDone, Operator, Step};
-use crate::cluster::client::encode;
+use crate::cluster::client::undo_command;
 use crate::world::marks::Mark;
 
 /// The most collections that `create` lets clients have.
@@ -121,28 +121,8 @@ pub(super) async fn drop_collection(operator: &mut Operator<'_>, is_kept: bool) 
 /// Brings the last kept collection back under a new name, because a late insert may have taken the old name.
 pub(super) async fn undo_drop(operator: &mut Operator<'_>) -> Step {
     let (stamp, collection) = operator.kept_drops.pop().ok_or(NotDone::Impossible)?;
-    let (name, ids) = (operator.new_name(collection.database), vec![(stamp.statement, stamp.statement)]);
-    let undo = UndoCommand {
-        choice: Choice {
-            scope: Scope::Everything,
-            ids,
-            loops: Vec::new(),
-            user: None,
-            application: None,
-            since: None,
-            until: None,
-        },
-        as_of: None,
-        is_dry_run: false,
-        is_forced: false,
-        is_partial: false,
-        removes_anyway: false,
-        merges: false,
-        is_atomic: None,
-        new_name: Some(name.clone()),
-        listed: 0..10,
-        fields: encode(&doc! {}),
-    };
+    let name = operator.new_name(collection.database);
+    let undo = UndoCommand { new_name: Some(name.clone()), ..undo_command(&stamp) };
     let what = format!("undo the last kept drop as {name}");
     let command = operator.command(&what, |router| async move {
         router.undo(&stamped(&router, OperationContext::default()), undo, None).await

@@ -3,12 +3,12 @@
 //! Invariant: only what an operator or a fault has destroyed is excused, never a drain.
 
 use base::NodeId;
-use router::command::Scope;
-use router::command::history::{Choice, HistoryCommand};
+use router::command::history::HistoryCommand;
 use router::{HistoryBackend, OperationContext};
 
 use super::operator::{LastingFault, Operator};
 use crate::cluster::check::catalog;
+use crate::cluster::client::choice_of;
 use crate::rpc::call_router;
 
 const LISTING_TIMEOUT_MS: u64 = 5_000;
@@ -34,15 +34,7 @@ pub(super) async fn check(operator: &mut Operator<'_>) {
             world.violation(format!("after the drain of {drained:?}, the drop {stamp:?} cannot be undone"));
         }
     }
-    let choice = Choice {
-        scope: Scope::Everything,
-        ids: Vec::new(),
-        loops: Vec::new(),
-        user: None,
-        application: None,
-        since: None,
-        until: None,
-    };
+    let choice = choice_of(Vec::new());
     let listing = call_router(world, asked, LISTING_TIMEOUT_MS, |router| {
         Box::pin(async move {
             let listed = router

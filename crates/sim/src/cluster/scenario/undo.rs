@@ -7,8 +7,8 @@ use bson::doc;
 use catalog::settings::{HISTORY_DROP_MIN_SECONDS, HISTORY_ENABLED};
 use catalog::{CollectionOptions, Command};
 use futures::join;
-use router::command::history::{Choice, UndoCommand};
-use router::command::{CreateCommand, Scope};
+use router::command::CreateCommand;
+use router::command::history::UndoCommand;
 use router::peer::{Operation, OperationReply, PeerReply, PeerRequest};
 use router::{DefinitionBackend, HistoryBackend, OperationContext, Router};
 
@@ -17,7 +17,7 @@ use super::fixture::{
     ANCHOR, ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment,
     insertion, open_after,
 };
-use crate::cluster::client::{encode, namespace, update_statement};
+use crate::cluster::client::{encode, namespace, undo_command, update_statement};
 use crate::world::gates::{Effect, Gate};
 use crate::world::sleep_ms;
 
@@ -192,28 +192,7 @@ async fn crash_soon(fixture: &Fixture) {
 }
 
 async fn undo(fixture: &Fixture, stamp: &Stamp) -> Outcome {
-    let ids = vec![(stamp.statement, stamp.statement)];
-    let command = UndoCommand {
-        choice: Choice {
-            scope: Scope::Everything,
-            ids,
-            loops: Vec::new(),
-            user: None,
-            application: None,
-            since: None,
-            until: None,
-        },
-        as_of: None,
-        is_dry_run: false,
-        is_forced: false,
-        is_partial: false,
-        removes_anyway: false,
-        merges: false,
-        is_atomic: fixture.world.pick(&[None, Some(false)]),
-        new_name: None,
-        listed: 0..10,
-        fields: encode(&doc! {}),
-    };
+    let command = UndoCommand { is_atomic: fixture.world.pick(&[None, Some(false)]), ..undo_command(stamp) };
     for node in [ROUTER].into_iter().chain([OTHER_ROUTER; 20]) {
         let (cx, command) = (stamped(fixture).await?.0, command.clone());
         match fixture.call(node, |router| async move { router.undo(&cx, command, None).await }).await {
