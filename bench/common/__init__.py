@@ -3,6 +3,9 @@
 options      the common options of the command line
 table        results as Markdown, and lines of progress
 usage        the CPU time, memory and disk space of a process
+native       compiles helpers that are written in C
+ycsb         runs the workloads of `psdb bench`
+tpcc         runs the loader and the clients of py-tpcc, and checks their work
 deployments  PSDB and MongoDB with equal durability
 connection   commands and change streams on raw sockets
 servers      deployments in a temporary directory, without the balancer

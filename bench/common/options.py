@@ -8,6 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 RELEASE_PROGRAM = ROOT / "target/release/psdb"
+TPCC_HELP = "of github.com/mongodb-labs/py-tpcc (default: TPC-C is left out)"
 
 
 def program(text: str) -> str:
@@ -20,6 +21,12 @@ def positive(text: str) -> int:
     if (number := int(text)) <= 0:
         raise argparse.ArgumentTypeError("must be above 0")
     return number
+
+
+def tpcc_checkout(text: str) -> Path:
+    if not Path(text, "pytpcc/drivers/mongodbdriver.py").is_file():
+        raise argparse.ArgumentTypeError(f"{text} is no checkout of py-tpcc: it lacks pytpcc/drivers/mongodbdriver.py")
+    return Path(text).resolve()
 
 
 def parser_of(name: str, description: str | None, epilog: str | None = None) -> argparse.ArgumentParser:

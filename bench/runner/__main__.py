@@ -22,7 +22,7 @@ import time
 from pathlib import Path
 
 from bench.benchmarks.writes import postgres
-from bench.common.options import program
+from bench.common.options import TPCC_HELP, program, tpcc_checkout
 
 from .commands import BENCHMARKS, ENVIRONMENT, PATH_OPTION, Programs, command_line
 from .documents import MissingPlace
@@ -45,6 +45,7 @@ def new_parser() -> argparse.ArgumentParser:
     parser.add_argument("--program", type=path, help="a release build of this checkout (default for a table: build one)")
     parser.add_argument("--mongod", type=path, help="the server of MongoDB 7.0.34 (default for a table: install it)")
     parser.add_argument("--baseline", type=path, help="an older program of PSDB, for the tables that compare with one (default: leave its rows out)")
+    parser.add_argument("--tpcc", metavar="CHECKOUT", type=tpcc_checkout, help=TPCC_HELP)
     parser.add_argument("--busy", action="store_true", help="write a table although other programs use the cores; the table says so")
     modes = parser.add_mutually_exclusive_group()
     modes.add_argument("--print", action="store_true", help="only print the figures, also without options of the benchmark")

@@ -63,6 +63,7 @@ class Programs:
         finders: dict[str, Callable[[], object]] = {
             "psdb": lambda: options.program or built(),
             "baseline": lambda: options.baseline,
+            "tpcc": lambda: options.tpcc,
             "mongod": lambda: options.mongod or installed("mongodb-7.0.34", "mongodb=7.0.34") / "mongod",
             "pgvector": lambda: installed("pgvector", "postgresql", "pgvector=0.8"),
             "tools": lambda: printed("tests/drivers/database-tools"),

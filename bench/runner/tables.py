@@ -79,6 +79,24 @@ def worst(ratios: dict[str, tuple[float, float]]) -> list[str]:
 
 
 @measured_by(
+    f"delays {BOTH} --tpcc {{tpcc}} --seconds 5",
+    prepared="The 12 shards are created before the load, without a shard key. Each row has a warm-up. TPC-C has a fiftieth of its data.",
+    fits_in_memory="Yes, in each server's default cache.",
+    minutes=25,
+)
+def delays(output: Output) -> Table:
+    def speeds(name: str) -> str:
+        return " / ".join(output.cells(name)[1:])
+
+    table = whole(output)
+    headlines = {
+        "speed of one client with network and disk delays, times MongoDB's, one shard / 12 shards": speeds("geometric mean"),
+        "checkouts of one shop by 16 clients with these delays, times MongoDB's, one shard / 12 shards": speeds("one shop"),
+    }
+    return Table(table.header, [bold(list(row)) if "geometric mean" in row[0] else row for row in table.rows], headlines)
+
+
+@measured_by(
     f"writes {BOTH} --only operations --scale 0.5",
     prepared="Each operation has a warm-up. On three nodes, the clients connect to the primary's node.",
     fits_in_memory=in_cache("256 MiB"),

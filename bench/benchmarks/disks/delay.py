@@ -3,12 +3,11 @@
 import contextlib
 import shlex
 import struct
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench.common import usage
+from bench.common import native, usage
 
 STATE = struct.Struct("4Q")
 # The C library reads a little by itself, as from /proc, and the counters are not read at one instant.
@@ -19,8 +18,7 @@ class Delay:
     """Of the files under a directory, whose path has no symbolic link. Nothing waits outside `enforced`."""
 
     def __init__(self, directory: Path) -> None:
-        library, self.state = directory / "delay.so", directory / "delay.state"
-        subprocess.run(["cc", "-O2", "-Wall", "-Wextra", "-shared", "-fPIC", "-o", library, Path(__file__).with_suffix(".c"), "-ldl"], check=True)
+        library, self.state = native.library(Path(__file__).with_suffix(".c"), directory), directory / "delay.state"
         self.state.write_bytes(bytes(STATE.size))
         self.preamble = shlex.join(["export", f"LD_PRELOAD={library}", f"SLOW_DISK_STATE={self.state}", f"SLOW_DISK_DATA={directory}"])
 

@@ -9,7 +9,6 @@ run                 the options of a run: which servers it starts, and its scale
 growth              the large load, deletes, `compact`, and large documents
 operations          point operations, YCSB, bulk loads, latency and transfers
 large_transactions  the size of a transaction
-tpcc_client         runs the loader and the clients of py-tpcc
 tpcc                TPC-C, and the check that its transactions were committed
 __main__            options, and the order of a run
 """

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from bench.common import deployments, usage
-from bench.common.options import parser_of
+from bench.common.options import TPCC_HELP, parser_of, tpcc_checkout
 
 from . import encryption, growth, large_transactions, operations, postgres, tpcc
 from .run import Run
@@ -58,7 +58,7 @@ def parse_options() -> argparse.Namespace:
     parser = parser_of("writes", __doc__, epilog=epilog)
     parser.add_argument("--mongod", default="mongod", help=f"default: the one in PATH; to get one: {deployments.INSTALL_MONGODB}")
     parser.add_argument("--postgres", metavar="FOLDER", type=Path, default=postgres.installed(), help=postgres_help)
-    parser.add_argument("--tpcc", metavar="CHECKOUT", type=lambda text: Path(text).resolve() / "pytpcc", help="of github.com/mongodb-labs/py-tpcc")
+    parser.add_argument("--tpcc", metavar="CHECKOUT", type=tpcc_checkout, help=TPCC_HELP)
     parser.add_argument("--floor", metavar="PROGRAM", help=f"made by `{BUILD_FLOOR}` (default: examples/floor beside --program)")
     parser.add_argument("--only", metavar="ROW,...", type=chosen_parts, action="extend", help="default: all")
     parser.add_argument("--no-peers", action="store_true", help="measure only PSDB")
@@ -74,8 +74,6 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"cannot run {options.mongod}; give --mongod or --no-peers")
     if options.postgres and not shutil.which(options.postgres / "pgbench"):
         parser.error(f"{options.postgres} has no pgbench; --postgres takes the folder with PostgreSQL's programs")
-    if options.tpcc and not (options.tpcc / "drivers/mongodbdriver.py").is_file():
-        parser.error(f"{options.tpcc.parent} is no checkout of py-tpcc: it lacks pytpcc/drivers/mongodbdriver.py")
     if options.floor and not shutil.which(options.floor):
         parser.error(f"cannot run {options.floor}; build it with `{BUILD_FLOOR}`")
     if not (options.directory.is_dir() and counts_writes(options.directory)):

@@ -5,13 +5,11 @@ Invariant: a figure is printed only if the server's data and its count of commit
 
 import collections
 import dataclasses
-import functools
-import multiprocessing
 from collections.abc import Iterator
 
+from bench.common import tpcc
 from bench.common.table import progress
 
-from . import tpcc_client
 from .run import Run
 from .server import counting
 from .table import Row, against_mongodb, microseconds
@@ -23,8 +21,7 @@ SECONDS = 40
 WARM_UP_S = 5
 # A district must keep more than the 20 orders that a stock level reads.
 SCALE_FACTOR_MAX = 100
-# The driver reads a stock level outside of a transaction.
-IN_TRANSACTIONS = ("NEW_ORDER", "PAYMENT", "DELIVERY", "ORDER_STATUS")
+IN_TRANSACTIONS = ("NEW_ORDER", "PAYMENT", "DELIVERY")
 CPU_SHARE_MAX = 2 / 3
 NAME = f"TPC-C, {WAREHOUSES} warehouses, {CLIENTS} clients: CPU for a transaction (a second)"
 TARGET = "two thirds of MongoDB's CPU"
@@ -36,53 +33,30 @@ class Outcome:
     per_second: float
 
 
-def totals(server: WireServer) -> dict[str, float]:
-    database = server.client[tpcc_client.DATABASE]
-
-    def total(collection: str, value: str | int) -> float:
-        return float(next(database[collection].aggregate([{"$group": {"_id": None, "sum": {"$sum": value}}}]))["sum"])
-
-    return {
-        "orders": total("ORDERS", 1),
-        "order numbers": total("DISTRICT", "$D_NEXT_O_ID"),
-        "payments": total("HISTORY", 1),
-        "paid": total("HISTORY", "$H_AMOUNT"),
-        "income of districts": total("DISTRICT", "$D_YTD"),
-        "income of warehouses": total("WAREHOUSE", "$W_YTD"),
-        "commits": server.client.admin.command("serverStatus")["transactions"]["totalCommitted"],
-    }
+def commits(server: WireServer) -> int:
+    return int(server.client.admin.command("serverStatus")["transactions"]["totalCommitted"])
 
 
-def check(server: WireServer, before: dict[str, float], completed: collections.Counter[str]) -> None:
-    added = {name: value - before[name] for name, value in totals(server).items()}
-    expected = {
-        "orders": completed["NEW_ORDER"],
-        "order numbers": completed["NEW_ORDER"],
-        "payments": completed["PAYMENT"],
-        "income of districts": added["paid"],
-        "income of warehouses": added["paid"],
-        "commits": sum(completed[kind] for kind in IN_TRANSACTIONS),
-    }
-    wrong = [f"{name}: {added[name]:,.2f} instead of {value:,.2f}" for name, value in expected.items() if abs(added[name] - value) > 0.005]
-    if wrong or not completed:
-        raise RuntimeError(f"{server.name} has not completed the transactions {dict(completed)}. It has added {'; '.join(wrong) or 'nothing'}.")
+def check_commits(server: WireServer, added: int, completed: collections.Counter[str]) -> None:
+    expected = sum(completed[kind] for kind in IN_TRANSACTIONS)
+    # Only older drivers read the status of an order in a transaction.
+    if added not in (expected, expected + completed["ORDER_STATUS"]):
+        raise RuntimeError(f"{server.name} has counted {added:,} commits for the transactions {dict(completed)}.")
 
 
 def on_server(run: Run, server: WireServer) -> Outcome:
     seconds, scale_factor = run.scaled(SECONDS), min(max(1, 1 / run.options.scale), SCALE_FACTOR_MAX)
     with run.directory() as scratch:
-        setup = tpcc_client.Setup(run.options.tpcc, scratch, server.uri, WAREHOUSES, scale_factor)
-        # A fork would copy the threads' locks and the connections of this process.
-        with multiprocessing.get_context("spawn").Pool(CLIENTS, tpcc_client.prepare, [setup]) as pool:
-            pool.apply(tpcc_client.create_indexes, [setup])
-            pool.map(functools.partial(tpcc_client.load, setup), range(1, WAREHOUSES + 1), chunksize=1)
-            pool.map(functools.partial(tpcc_client.execute, setup, run.scaled(WARM_UP_S)), range(CLIENTS), chunksize=1)
-            before = totals(server)
+        setup = tpcc.Setup(run.options.tpcc, scratch, server.uri, WAREHOUSES, scale_factor)
+        with tpcc.processes(setup, CLIENTS) as pool:
+            tpcc.load_all(pool, setup)
+            tpcc.execute_all(pool, setup, run.scaled(WARM_UP_S), range(CLIENTS))
+            before, commits_before = tpcc.totals(server.client), commits(server)
             server.settle()
             with counting(server) as cost:
-                counts = pool.map(functools.partial(tpcc_client.execute, setup, seconds), range(CLIENTS, 2 * CLIENTS), chunksize=1)
-    completed = sum(map(collections.Counter, counts), collections.Counter[str]())
-    check(server, before, completed)
+                completed = tpcc.execute_all(pool, setup, seconds, range(CLIENTS, 2 * CLIENTS)).by_kind
+    tpcc.check(server.name, server.client, before, completed)
+    check_commits(server, commits(server) - commits_before, completed)
     progress(f"{server.name} has completed {dict(sorted(completed.items()))}")
     return Outcome(cost.us_each(completed.total()), completed.total() / seconds)
 

@@ -1,9 +1,6 @@
 """PSDB, or MongoDB as a replica set. Both get the same commands, and acknowledge a write after an fsync on a majority."""
 
 import contextlib
-import itertools
-import json
-import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -15,6 +12,7 @@ from pymongo.client_session import ClientSession
 from pymongo.errors import BulkWriteError, OperationFailure
 
 from bench.common import deployments, usage
+from bench.common.ycsb import Ycsb
 
 from .documents import Shape
 from .server import KEPT_ONE_IN, LOADERS, Clients, Refused, Served, Server
@@ -30,11 +28,10 @@ class WireServer(Server):
     def __init__(self, servers: deployments.Deployment, directory: Path, program: str) -> None:
         """`program` is the `psdb` whose `bench` command is the client."""
         super().__init__(servers.version, directory, len(servers.pids))
-        self.servers, self.program, self.is_psdb = servers, program, servers.has_shards
+        self.servers, self.is_psdb = servers, servers.has_shards
         self.client: MongoClient[Document] = servers.client
         self.database, self.uri = self.client.bench, servers.uri
-        # An update that repeats the values of an earlier run would change nothing.
-        self.seeds = itertools.count(1)
+        self.ycsb = Ycsb(program, self.name, CLIENTS_NAMESPACE)
 
     def cpu_seconds(self) -> float:
         return self.servers.cpu_us() / 1e6
@@ -110,26 +107,13 @@ class WireServer(Server):
         with self.transaction() as session:
             self.database[table].update_many({}, {"$set": values}, session=session)
 
-    def bench(self, workload: str, documents: int, clients: int, *more: str) -> Document:
-        # MongoDB's majority includes the journal by default, and PSDB has no weaker write.
-        words = [self.program, "bench", "--uri", f"{self.uri}?w=majority", "--namespace", CLIENTS_NAMESPACE, "--json"]
-        words += ["--workload", workload, "--documents", str(documents), "--clients", str(clients), "--seed", str(next(self.seeds))]
-        ended = subprocess.run([*words, *more], capture_output=True, text=True, check=False)
-        if ended.returncode != 0:
-            raise RuntimeError(f"The workload {workload} has failed on {self.name}: {ended.stderr.strip()}")
-        report: Document = json.loads(ended.stdout)
-        if report["errors"] or report["not_found"]:
-            problems = f"{report['not_found']} missing documents and {report['errors']} errors: {report['error_messages']}"
-            raise RuntimeError(f"The workload {workload} on {self.name} had {problems}")
-        return report
-
     def load_for_clients(self, documents: int) -> None:
-        self.bench("load", documents, LOADERS)
+        self.ycsb.run(self.uri, "load", documents, LOADERS)
         self.servers.await_replicas()
 
     def serve(self, clients: Clients) -> Served:
         durations = ["--seconds", str(clients.seconds), "--warm-up", "0"]
-        rows = self.bench(clients.workload, clients.documents, clients.count, *durations)["operations"]
+        rows = self.ycsb.run(self.uri, clients.workload, clients.documents, clients.count, *durations)["operations"]
         return Served(sum(row["count"] for row in rows), max(row["p50_us"] for row in rows), max(row["p99_us"] for row in rows))
 
     def use_only_primary(self) -> None:

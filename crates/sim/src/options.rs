@@ -55,6 +55,8 @@ pub struct Options {
     pub trace_lines: usize,
     /// The known bug to inject.
     pub bug: InjectedBug,
+    /// In place of a scenario, the round trips and fsyncs of a client of this node are counted.
+    pub counts_rounds_on: Option<u32>,
 }
 
 /// One of this many seeds runs a whole cluster, which takes longer.
@@ -108,6 +110,25 @@ pub(crate) const SERIES_BUGS: [Bug; 1] = [Bug::PackedPairsNotCompared];
 /// The bugs that only the scenarios of targets from tables find.
 pub(crate) const BIRTH_BUGS: [Bug; 2] = [Bug::LaterScanSkipsNotes, Bug::BornWithOneVoter];
 
+/// The bugs that the scenarios of vouches, copies, counters and claims find.
+pub(crate) const CONTENTION_BUGS: [Bug; 15] = [
+    Bug::VouchBeforeFsync,
+    Bug::VouchWithoutMajority,
+    Bug::VouchPastLeaseHolder,
+    Bug::ReadBehindVouch,
+    Bug::VouchNotConfirmed,
+    Bug::ReportSkipsUnapplied,
+    Bug::LockNotRequested,
+    Bug::CounterWithoutReads,
+    Bug::CounterAfterScan,
+    Bug::CounterWasRead,
+    Bug::CounterWithoutFilter,
+    Bug::AnchorChangedAtCommit,
+    Bug::ClaimHidesMatch,
+    Bug::ClaimedQueueIsEmpty,
+    Bug::ClaimPastCut,
+];
+
 /// The bugs that random operations by a unique key find.
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];
 
@@ -150,6 +171,7 @@ impl Options {
     pub(crate) fn has_witnesses(&self) -> bool {
         match (self.kind(), self.bug.0) {
             (Kind::Large(_) | Kind::Calls(_), _) => false,
+            (_, Some(bug)) if CONTENTION_BUGS.contains(&bug) => self.witnesses == Some(true),
             (_, Some(bug)) => WITNESS_GROUP_BUGS.contains(&bug) || WITNESS_SCENARIO_BUGS.contains(&bug),
             (_, None) => self.witnesses.unwrap_or((13..17).contains(&(self.seed % 19))),
         }
@@ -173,7 +195,8 @@ impl Options {
 
     /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
     pub(crate) fn staging_threshold(&self) -> Option<usize> {
-        let is_staged = self.seed.is_multiple_of(3) && self.bug.0.is_none();
+        let is_staged =
+            self.seed.is_multiple_of(3) && self.bug.0.is_none() && self.counts_rounds_on.is_none();
         is_staged.then(|| [0, 0, 600, 2_000][(self.seed / 3 % 4) as usize])
     }
 
@@ -193,6 +216,7 @@ impl Options {
                 Bug::SwapUnchecked => Kind::Scenario,
                 _ if WITNESS_SCENARIO_BUGS.contains(&bug) => Kind::Scenario,
                 _ if SERIES_BUGS.contains(&bug) || BIRTH_BUGS.contains(&bug) => Kind::Scenario,
+                _ if CONTENTION_BUGS.contains(&bug) => self.kind.unwrap_or(Kind::Scenario),
                 _ if KEY_BUGS.contains(&bug) => Kind::Keys,
                 _ if SEARCH_BUGS.contains(&bug) => Kind::Search,
                 _ if bug.is_of_clusters() => Kind::Cluster,
@@ -220,6 +244,7 @@ impl Options {
             faults: 10,
             trace_lines: 120,
             bug: InjectedBug::default(),
+            counts_rounds_on: None,
         }
     }
 }

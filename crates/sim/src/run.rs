@@ -94,6 +94,10 @@ fn report(world: &World) -> Report {
     for (disks, count) in world.ledger.lock().quorums.iter().flat_map(|quorums| &quorums.checked) {
         history.counts.add("check: disks at an acknowledgement", &format!("needed {disks}"), *count);
     }
+    if let Some(quorums) = world.ledger.lock().quorums.as_ref().filter(|quorums| quorums.checked_vouches > 0)
+    {
+        history.counts.add("check: disks at an acknowledgement", "of a vouch", quorums.checked_vouches);
+    }
     if let Some(quorums) = world.ledger.lock().quorums.as_ref().filter(|quorums| quorums.checked_pairs > 0) {
         history.counts.add("check: disks at an acknowledgement", "both of a pair", quorums.checked_pairs);
     }

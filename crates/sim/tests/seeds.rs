@@ -191,3 +191,32 @@ fn a_recovery_from_the_longest_log_is_detected() {
         (20..38).map(|seed| run(Options { kind: Some(Kind::Scenario), bug, ..Options::new(seed) }));
     assert!(reports.any(|report| report.violations.iter().any(|what| what.contains("the_longest_log"))));
 }
+
+/// Runs `count node=N`, which prints the round trips and fsyncs that a client of that node waits for.
+struct Rounds;
+
+impl goldenscript::Runner for Rounds {
+    type Command = goldenscript::Command;
+
+    fn run(
+        &mut self,
+        command: &goldenscript::Command,
+        _: &goldenscript::Context,
+    ) -> Result<String, Box<dyn std::error::Error>> {
+        let node = command.consume_args().take_key("node").ok_or("no node")?.parse()?;
+        let options = Options {
+            kind: Some(Kind::Scenario),
+            witnesses: Some(false),
+            counts_rounds_on: Some(node),
+            ..Options::new(6)
+        };
+        let report = run(options);
+        assert!(report.violations.is_empty(), "{:#?}", report.violations);
+        Ok(report.figures.join("\n"))
+    }
+}
+
+#[test]
+fn operations_take_the_recorded_round_trips_and_fsyncs() {
+    goldenscript::run(&mut Rounds, "tests/scripts/rounds").expect("the script runs");
+}

@@ -19,7 +19,8 @@ pub use local::options::RouterOptions;
 pub use local::shard_machine::{Host, ShardHandle};
 pub use local::{
     Cluster, build_progress, catalog, client_operations, collation, cutoff, eval_contexts, failures,
-    far_nodes, ids, large_documents, large_transactions, members, names, omissions, placement_key, pulse,
-    query_threads, read_at, replicas, resolve, retry, search_indexes, shard_machine, survey, work,
+    far_nodes, ids, large_documents, large_transactions, members, names, omissions, own_copies,
+    placement_key, pulse, query_threads, read_at, replicas, reports, resolve, retry, search_indexes,
+    shard_machine, survey, work,
 };
 pub use peer::ClientRequest;

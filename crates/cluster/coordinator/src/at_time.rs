@@ -14,9 +14,11 @@ use cluster::command::{
 };
 use cluster::context::read_time::ReadAt;
 use cluster::resolve::live_indexes;
+use replica::bugs::Bug;
 
 use crate::coordinator::Coordinator;
 use crate::transactions::Repeats;
+use crate::transactions::dependencies::note_reads;
 
 impl Coordinator {
     /// `find` with read concern `snapshot`.
@@ -28,7 +30,12 @@ impl Coordinator {
         }
         let command = &command;
         let find = |cx| async move { self.reads.find(&cx, command.clone()).await };
-        self.read_at_time(cx, &command.namespace, Repeats::default(), find).await
+        let (chosen, reply) =
+            self.transactions.run_at_time(cx, &command.namespace, (Repeats::default(), None), find).await?;
+        let is_accounted = note_reads(&self.cluster, &chosen, command, &reply).await
+            || self.cluster.host.has_bug(Bug::CounterAfterScan);
+        self.transactions.complete(chosen, is_accounted);
+        Ok(reply)
     }
 
     /// `aggregate` with read concern `snapshot`. One that writes is not repeated.
@@ -77,7 +84,7 @@ impl Coordinator {
         read: impl Fn(OperationContext) -> F,
     ) -> Result<T> {
         let (chosen, reply) = self.transactions.run_at_time(cx, namespace, (repeats, None), read).await?;
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(reply)
     }
 
@@ -100,7 +107,7 @@ impl Coordinator {
             // Also if an earlier attempt has left it.
             writes.add_new(record.id);
         }
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(())
     }
 
@@ -126,7 +133,7 @@ impl Coordinator {
         }
         let reply = self.definitions.create_indexes(&now, command).await?;
         self.note_created(&chosen, &namespace).await?;
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(reply)
     }
 
@@ -155,7 +162,7 @@ impl Coordinator {
     ) -> Result<CursorReply> {
         let chosen = self.transactions.at_read_time(cx).await?;
         let reply = self.get_more(&chosen, command).await?;
-        chosen.complete();
+        self.transactions.complete(chosen, false);
         Ok(reply)
     }
 }

@@ -66,7 +66,7 @@ impl Coordinator {
         let read_times = Arc::new(ReadTimes::new(cluster.clone()));
         let dispatcher = Arc::new(Dispatcher::new(&client, &read_times));
         let transactions =
-            Arc::new(Transactions::new(cluster.clone(), dispatcher.commits(), read_times, close_cursor));
+            Arc::new(Transactions::new(cluster.clone(), dispatcher.clone(), read_times, close_cursor));
         let writes = Arc::new(Writes::new(&cluster, &dispatcher, &definitions, &transactions));
         let statistics = Arc::new(Statistics { cluster: cluster.clone(), dispatcher: dispatcher.clone() });
         let advisor = Arc::new(Advisor { cluster: cluster.clone(), dispatcher: dispatcher.clone() });

@@ -83,6 +83,9 @@ pub struct Offer {
     /// The group is not closed at this time, nor later.
     #[n(4)]
     pub open_from: Option<Timestamp>,
+    /// The time of the oldest entry that it has not applied. The last release does not tell.
+    #[n(5)]
+    pub unapplied_from: Option<Timestamp>,
 }
 
 /// A node's replicas as of its last report.
@@ -107,9 +110,19 @@ pub struct Closed {
     pub newest: Timestamp,
 }
 
+/// What must not follow a closed time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClosedFor {
+    /// An earlier entry.
+    Entries,
+    /// An earlier change event, which a later entry may have for a transaction that was prepared.
+    Events,
+}
+
 /// The latest time at which a group is known to be closed. Each node comes with a time up to which its standings hold.
 pub fn closed<'a>(
     shard: ShardId,
+    closed_for: ClosedFor,
     nodes: impl Iterator<Item = (NodeId, Timestamp, &'a NodeStandings)>,
     bug: InjectedBug,
 ) -> Option<Closed> {
@@ -132,7 +145,11 @@ pub fn closed<'a>(
         if !offer.voters_outgoing.is_empty() {
             time = time.min(confirmed(&offer.voters_outgoing, standing.term)?);
         }
-        if let Some(open) = offer.open_from {
+        let open_from = match closed_for {
+            ClosedFor::Entries => offer.unapplied_from.filter(|_| !bug.is(Bug::ReportSkipsUnapplied)),
+            ClosedFor::Events => offer.open_from,
+        };
+        if let Some(open) = open_from {
             time = time.min(Timestamp::from_u64(open.to_u64().saturating_sub(1)));
         }
         Some(Closed { time, node, applied: offer.applied, newest: offer.newest })
@@ -212,7 +229,21 @@ impl Activity {
             && slots.iter().any(|((shard, _), slot)| slot.0.lock().progressed > since && matters(*shard))
     }
 
-    /// Resolves when any replica does so.
+    /// Waits until the leaders have applied the entries up to a time that the clock has reached.
+    pub async fn await_applied(&self, time: Timestamp) {
+        let is_behind = |slot: &Arc<Slot>| slot.0.lock().unapplied.front().is_some_and(|(_, at)| *at <= time);
+        let mut behind = Vec::from_iter(self.slots.lock().values().filter(|slot| is_behind(slot)).cloned());
+        while !behind.is_empty() {
+            let mut progress = std::pin::pin!(self.progress());
+            progress.as_mut().enable();
+            behind.retain(is_behind);
+            if !behind.is_empty() {
+                progress.await;
+            }
+        }
+    }
+
+    /// Resolves when any replica makes progress.
     pub fn progress(&self) -> Notified<'_> {
         self.progress.notified()
     }
@@ -325,12 +356,14 @@ impl Marks {
     }
 
     fn standing(&self) -> Standing {
+        let unapplied_from = self.unapplied.front().map(|(_, time)| *time);
         let offer = self.first.filter(|first| self.applied >= *first).map(|_| Offer {
             voters: self.membership.voters.clone(),
             voters_outgoing: self.membership.voters_outgoing.clone(),
             applied: self.applied,
             newest: self.newest,
-            open_from: self.unapplied.front().map(|(_, time)| *time).into_iter().chain(self.held).min(),
+            open_from: unapplied_from.into_iter().chain(self.held).min(),
+            unapplied_from,
         });
         Standing { replica: self.replica, term: self.term, offer }
     }
@@ -346,7 +379,14 @@ mod tests {
     fn closed_ms(reports: &[(i64, u64)], change: impl Fn(&mut Offer)) -> Option<i64> {
         let (applied, newest, voters) =
             (LogIndex(9), Timestamp::default(), [1, 2, 3].map(ReplicaId).to_vec());
-        let mut offer = Offer { voters, voters_outgoing: Vec::new(), applied, newest, open_from: None };
+        let mut offer = Offer {
+            unapplied_from: None,
+            voters,
+            voters_outgoing: Vec::new(),
+            applied,
+            newest,
+            open_from: None,
+        };
         change(&mut offer);
         let node = |(id, (ms, term)): (u64, &(i64, u64))| {
             let standing = Standing {
@@ -358,7 +398,7 @@ mod tests {
         };
         let nodes: Vec<NodeStandings> = (1..).zip(reports).map(node).collect();
         let nodes = (1..).zip(&nodes).map(|(id, known)| (NodeId(id), known.time, known));
-        closed(SHARD, nodes, InjectedBug::default()).map(|closed| closed.time.millis())
+        closed(SHARD, ClosedFor::Events, nodes, InjectedBug::default()).map(|closed| closed.time.millis())
     }
 
     #[test]

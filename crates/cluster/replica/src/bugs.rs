@@ -340,4 +340,34 @@ bugs! {
     ShrunkWithoutPair = "shrunk-without-pair",
     /// The paired targets of a reshard replace their sources while one disk has them.
     ReshardToOneDisk = "reshard-to-one-disk",
+    /// A leader vouches for an entry that is not on its disk yet.
+    VouchBeforeFsync = "vouch-before-fsync",
+    /// A leader vouches although it and the router are no majority.
+    VouchWithoutMajority = "vouch-without-majority",
+    /// A leader vouches for an entry that the holder of a read lease may lack.
+    VouchPastLeaseHolder = "vouch-past-lease-holder",
+    /// A leader reads without an entry that it has vouched for.
+    ReadBehindVouch = "read-behind-vouch",
+    /// A router takes a vouch for a commit.
+    VouchNotConfirmed = "vouch-not-confirmed",
+    /// A report closes a shard although its leader has earlier entries that it has not applied.
+    ReportSkipsUnapplied = "report-skips-unapplied",
+    /// A transaction that has written on its router's copy asks for no lock.
+    LockNotRequested = "lock-not-requested",
+    /// A transaction with a counter commits although a document has changed that it has read.
+    CounterWithoutReads = "counter-without-reads",
+    /// A transaction keeps its counters after a scan.
+    CounterAfterScan = "counter-after-scan",
+    /// A document stays a counter although its transaction has read it.
+    CounterWasRead = "counter-was-read",
+    /// A counter is evaluated again without its filter.
+    CounterWithoutFilter = "counter-without-filter",
+    /// The shard of a counter becomes the anchor only at the commit.
+    AnchorChangedAtCommit = "anchor-changed-at-commit",
+    /// A write passes over a claimed document although it will still match.
+    ClaimHidesMatch = "claim-hides-match",
+    /// A write matches nothing because all its documents are claimed.
+    ClaimedQueueIsEmpty = "claimed-queue-is-empty",
+    /// A write claims a document although a shard may have an earlier one that it has not sent.
+    ClaimPastCut = "claim-past-cut",
 }

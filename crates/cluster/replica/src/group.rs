@@ -22,6 +22,7 @@ use storage::{Fault, LogEntry};
 use self::log_store::{LogStore, to_log};
 use crate::bugs::Bug;
 use crate::membership::{Added, MemberChange, conf_change, decode_conf_change};
+use crate::vouch::EntryId;
 
 pub(crate) use self::check::term_max;
 
@@ -541,6 +542,18 @@ impl Group {
     /// All log writes up to this number are durable.
     pub(crate) fn durable_number(&self) -> u64 {
         self.durable_number
+    }
+
+    /// The last entry that is durable here.
+    pub(crate) fn durable_index(&self) -> LogIndex {
+        LogIndex(self.raw.raft.raft_log.persisted)
+    }
+
+    /// Commits an entry that is known to be committed, if this follower has it.
+    pub(crate) fn learn_commit(&mut self, entry: EntryId) {
+        if self.other_leader().is_some() && entry.index <= self.last_index() {
+            self.raw.raft.raft_log.maybe_commit(entry.index.get(), entry.term.get());
+        }
     }
 
     /// Whether every log write is durable.

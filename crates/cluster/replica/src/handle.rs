@@ -1,13 +1,14 @@
 //! How the rest of the node uses a replica.
 //!
-//! A write goes through the owner loop. A read does not: if the replica has a lease and has applied all committed
-//! entries, a read costs a few atomic loads and a view of the store. Clones of a handle are cheap. After the end of the
+//! A write goes through the owner loop. A read does not: if the replica has a lease and has applied all entries that it has committed
+//! or vouched for, a read costs a few atomic loads and a view of the store. Clones of a handle are cheap. After the end of the
 //! replica they return errors.
 
 mod compact;
 mod read_at;
 mod read_leases;
 mod space;
+mod vouches;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 
 use crate::host_context::HostContext;
-use crate::inbox::{Control, InboxSender, Request};
+use crate::inbox::{Control, InboxSender, Request, Vouchee};
 use crate::machine::{ReadView, StateMachine};
 use crate::membership::{MemberChange, Membership};
 use crate::metrics::count;
@@ -140,7 +141,10 @@ impl<M: StateMachine> ReplicaHandle<M> {
 
     /// Waits until this many copies have fsynced everything that is committed now. Fails as stale unless this replica leads meanwhile.
     pub async fn await_copies(&self, copies: usize) -> base::Result<()> {
-        if copies <= 2 && self.is_leader() && self.shared.on_two_copies.index() >= self.commit_index() {
+        if copies <= 2
+            && self.is_leader()
+            && self.shared.on_two_copies.index() >= self.shared.answered_index()
+        {
             return Ok(());
         }
         self.ask(|answer| Control::AwaitCopies(copies, answer)).await.map_err(|_| self.not_primary())?
@@ -240,6 +244,12 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.shared.operations.load(Ordering::Relaxed)
     }
 
+    /// Counts an operation of a client that does not pass through [`ReplicaHandle::write`] or [`ReplicaHandle::read`].
+    pub fn counted(&self) -> &Self {
+        self.count_operation();
+        self
+    }
+
     fn count_operation(&self) {
         self.shared.operations.fetch_add(1, Ordering::Relaxed);
         self.context.scheduler.count_operation();
@@ -267,11 +277,20 @@ impl<M: StateMachine> ReplicaHandle<M> {
     }
 
     /// As [`ReplicaHandle::write`], for commands of the cluster itself, which are not counted.
-    pub async fn write_internal(&self, command: M::Command) -> base::Result<M::Reply> {
+    pub fn write_internal(&self, command: M::Command) -> impl Future<Output = base::Result<M::Reply>> {
+        self.submit(command, None)
+    }
+
+    async fn submit(&self, command: M::Command, vouchee: Option<Box<Vouchee>>) -> base::Result<M::Reply> {
         let (answer, answered) = oneshot::channel();
         // Only a full queue keeps the command in this future, which callers copy.
-        match self.owner.commands.try_send(Request { command, answer, deferral: None, bill: Bill::current() })
-        {
+        match self.owner.commands.try_send(Request {
+            command,
+            answer,
+            deferral: None,
+            bill: Bill::current(),
+            vouchee,
+        }) {
             Ok(()) => {}
             Err(TrySendError::Full(request)) => {
                 let sent = Box::pin(self.owner.commands.send(request)).await;
@@ -298,6 +317,9 @@ impl<M: StateMachine> ReplicaHandle<M> {
                 return Ok(pair);
             }
             count(&self.context.metrics.reads_delayed, 1);
+            if self.shared.announced.get() > self.shared.commit.get() {
+                self.shared.reads_behind.fetch_add(1, Ordering::Relaxed);
+            }
             // Rare, and a large future.
             Box::pin(self.wait_readable(since)).await?;
         }
@@ -367,8 +389,8 @@ impl<M: StateMachine> ReplicaHandle<M> {
         // The lease is checked first: the commit index that is read after it covers every write that an earlier leader
         // has answered.
         self.may_serve(since) && {
-            let commit = self.shared.commit.get().max(self.shared.announced.get());
-            self.shared.applied.get() >= commit && !self.published.is_changing()
+            let acknowledged = self.shared.answered_index();
+            self.applied_index() >= acknowledged && !self.published.is_changing()
         }
     }
 

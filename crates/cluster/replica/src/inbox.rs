@@ -16,6 +16,7 @@ use crate::machine::StateMachine;
 use crate::membership::{MemberChange, Membership};
 use crate::pace::Bill;
 use crate::shared::ReadLease;
+use crate::vouch::{EntryId, Vouch};
 
 /// Commands evaluated in one turn at most.
 const TURN_COMMANDS_MAX: usize = 1_024;
@@ -29,6 +30,13 @@ pub(crate) struct Request<M: StateMachine> {
     pub(crate) deferral: Option<Box<Deferral>>,
     /// Where its CPU time counts, if it is background work.
     pub(crate) bill: Option<Bill>,
+    pub(crate) vouchee: Option<Box<Vouchee>>,
+}
+
+/// A client that takes its answer before the commit, if it gets a vouch for the replica on its node.
+pub(crate) struct Vouchee {
+    pub(crate) node: NodeId,
+    pub(crate) vouch: oneshot::Sender<Vouch>,
 }
 
 /// What a command has once it was deferred (`owner::deferred`).
@@ -67,8 +75,10 @@ pub(crate) enum Control {
     GrantReadLease { node: NodeId, entries_max: u64, answer: oneshot::Sender<Option<ReadLease>> },
     /// Wakes the group if it is quiesced.
     Wake,
-    /// Closes the shard at a time that the node's clock has reached, and that these nodes have promised.
-    Close(Timestamp, Vec<NodeId>, Answer<Closed>),
+    /// Closes the shard at a time that the node's clock has reached, and that other nodes may have promised or reached.
+    Close { time: Timestamp, promised: Vec<NodeId>, reached_on: Option<NodeId>, answer: Answer<Closed> },
+    /// On a follower: this entry is committed.
+    Committed(EntryId),
     /// Asks for the term, and a leader for the end of its log.
     Position(oneshot::Sender<crate::Position>),
 }

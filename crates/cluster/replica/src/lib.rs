@@ -13,7 +13,7 @@
 //! 4. [`group`]: the entry is proposed to the consensus library. It is sent to the other replicas, and at the same time
 //!    written to the Raft log under an fsync that all replicas of the node share.
 //! 5. The entry is committed when a majority has it durably. The owner loop then publishes the commit index and answers
-//!    the clients.
+//!    the clients. A client whose node has a voter may get its answer earlier, with a [`Vouch`].
 //! 6. [`apply`]: the changes and the applied index go to the store in one atomic batch, without an fsync. After a
 //!    restart, the Raft log is replayed from the applied index that the store has durably ([`open`]). Commands wait while the
 //!    node's [`backlog`] of unapplied entries is too large.
@@ -65,6 +65,7 @@ pub mod history;
 
 // What all replicas of a node share.
 mod position;
+mod vouch;
 mod read_times;
 pub mod activity;
 mod retention;
@@ -103,6 +104,7 @@ pub use read_times::{LASTING_AGE, Lifetime};
 pub use shared::{READ_LEASE_MAX, ReadLease};
 pub use spawn::{Spawner, ThreadSpawner};
 pub use transport::{NoPeers, Transport, Urgency};
+pub use vouch::{EntryId, Vouch};
 pub use witness::WitnessLog;
 
 /// Access to the catalog's replica.

@@ -89,6 +89,11 @@ pub trait StateMachine: Sized + Send + 'static {
         false
     }
 
+    /// Whether the reply to a command without changes stays true if the proposed entries are lost. It does not wait for their commit.
+    fn reveals_nothing(_reply: &Self::Reply) -> bool {
+        false
+    }
+
     /// The oldest time that later entries may still give to changes. The group is not closed at it (`activity`).
     fn held_open(_state: &Self::State) -> Option<Timestamp> {
         None

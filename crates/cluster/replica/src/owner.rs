@@ -17,7 +17,7 @@
 //! | [`log`] | writes to the Raft log, and its compaction |
 //!
 //! What only a leader or only a follower needs is in its [`Role`], which is replaced whenever the role changes. Always
-//! holds: no command is answered before its entry is committed in the term that evaluated it, except as `leader::receipts` allows. A leader
+//! holds: no command is answered before its entry is committed in the term that evaluated it, except as `leader::receipts` and `leader::vouches` allow. A leader
 //! evaluates only after it has applied the first entry of its own term. The proposed and unapplied bytes stay below a limit, plus one
 //! turn, for the shard and for the node (`leader::admission`).
 
@@ -274,6 +274,9 @@ impl<M: StateMachine> Owner<M> {
             );
         } else {
             self.serve_commands()?;
+            if let Role::Leader(leader) = &mut self.role {
+                leader.answer_vouched(&self.core, &self.replication.grants);
+            }
             self.keeping.compact(&mut self.core, &mut self.replication);
         }
         // Applying an entry may have met damage, and no other turn may follow.
@@ -349,7 +352,13 @@ impl<M: StateMachine> Owner<M> {
             && let Some(command) = idle_until.and_then(M::upkeep)
         {
             let (answer, _) = tokio::sync::oneshot::channel();
-            self.inbox.commands.waiting.push(Request { command, answer, deferral: None, bill: None });
+            self.inbox.commands.waiting.push(Request {
+                command,
+                answer,
+                deferral: None,
+                bill: None,
+                vouchee: None,
+            });
         }
     }
 

@@ -27,8 +27,9 @@ use self::wanted_views::WantedViews;
 use crate::load::ReplicaTimes;
 use crate::membership::Membership;
 use crate::retention::{KeptLog, LogAmount};
+use crate::vouch::EntryId;
 
-/// A number that only increases.
+/// A number that only increases, except by [`Mark::limit`].
 #[derive(Debug, Default)]
 pub(crate) struct Mark(AtomicU64);
 
@@ -39,6 +40,10 @@ impl Mark {
 
     pub(crate) fn raise(&self, value: u64) {
         self.0.fetch_max(value, Ordering::SeqCst);
+    }
+
+    pub(crate) fn limit(&self, value: u64) {
+        self.0.fetch_min(value, Ordering::SeqCst);
     }
 
     pub(crate) fn get(&self) -> u64 {
@@ -96,8 +101,15 @@ pub(crate) struct Shared {
     pub(crate) lease: Lease,
     /// The lease of this replica, if it follows.
     pub(crate) read_lease: HeldLease,
-    /// The highest commit index that this replica has sent while others had read leases.
+    /// The last entry that clients may know of before it is committed here: this leader has vouched for it, or has announced its commit to
+    /// the holder of a read lease.
     pub(crate) announced: Mark,
+    /// The reads that have waited for such an entry, since the leader has last looked.
+    pub(crate) reads_behind: AtomicU64,
+    /// The newest acknowledgement that this replica has sent, with the term of that message.
+    pub(crate) acknowledged: Mutex<Option<EntryId>>,
+    /// Wakes tasks that wait for one.
+    pub(crate) acknowledgements: Notify,
     /// When the newest round of heartbeats was sent that a quorum has acknowledged, in nanoseconds of the node's
     /// monotonic clock, plus one. 0 if there was none. A read that began before that needs no lease.
     pub(crate) proved_ns: Mark,
@@ -180,6 +192,9 @@ impl Shared {
             lease: Lease::default(),
             read_lease: HeldLease::default(),
             announced: Mark::default(),
+            reads_behind: AtomicU64::new(0),
+            acknowledged: Mutex::default(),
+            acknowledgements: Notify::new(),
             proved_ns: Mark::default(),
             proof_wanted: AtomicBool::new(false),
             fresh_ns: Mark::default(),
@@ -210,6 +225,11 @@ impl Shared {
     /// The replica that leads, as far as this one knows.
     pub(crate) fn known_leader(&self) -> Option<ReplicaId> {
         Some(self.leader.load(Ordering::SeqCst)).filter(|&leader| leader != 0).map(ReplicaId)
+    }
+
+    /// On a leader: an index that covers every write that was acknowledged to a client.
+    pub(crate) fn answered_index(&self) -> LogIndex {
+        self.commit.index().max(self.announced.index())
     }
 
     /// Whether the replica serves no more: its owner loop has ended, or is about to because of damage.

@@ -23,7 +23,7 @@ const ESTIMATE_MAX: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct RoundTrip {
     samples: Mutex<VecDeque<Duration>>,
-    estimate_ms: AtomicU64,
+    estimate_us: AtomicU64,
     peak_ms: AtomicU64,
 }
 
@@ -33,7 +33,7 @@ impl RoundTrip {
         samples.push_front(sample);
         samples.truncate(PEAK_SAMPLES);
         let least = samples.iter().take(SAMPLES).copied().fold(ESTIMATE_MAX, Duration::min);
-        self.estimate_ms.store(least.as_millis() as u64, Ordering::Relaxed);
+        self.estimate_us.store(least.as_micros() as u64, Ordering::Relaxed);
         let mut sorted = Vec::from_iter(samples.iter().copied());
         sorted.sort_unstable();
         let peak = sorted.into_iter().nth_back(1).unwrap_or_default().min(PEAK_MAX);
@@ -62,7 +62,7 @@ impl RoundTrip {
 
     /// The time for this many round trips.
     pub(crate) fn times(&self, count: u64) -> Duration {
-        Duration::from_millis(count * self.estimate_ms.load(Ordering::Relaxed))
+        Duration::from_micros(count * self.estimate_us.load(Ordering::Relaxed))
     }
 }
 

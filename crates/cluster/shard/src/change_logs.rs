@@ -36,8 +36,10 @@ impl LogReader {
     pub async fn report(&self, request: &ReportRequest) -> ReportReply {
         let since =
             request.since.filter(|(boot, _)| *boot == self.cluster.ids.boot).map(|(_, number)| number);
-        if let Some(since) = since.filter(|_| request.hold_ms > 0) {
-            let hold = Duration::from_millis(request.hold_ms.into()).min(HOLD_MAX);
+        let hold = Duration::from_millis(request.hold_ms.into()).min(HOLD_MAX);
+        if let Some(time) = request.applied_until {
+            let _ = tokio::time::timeout(hold, self.cluster.host.activity().await_applied(time)).await;
+        } else if let Some(since) = since.filter(|_| request.hold_ms > 0) {
             let _ = tokio::time::timeout(hold, self.await_progress(since, request)).await;
         }
         self.report_now(since)

@@ -17,11 +17,13 @@
 //! replaces step 3: it evaluates the statement on the snapshot, and the changes go back to the coordinator until the commit.
 //!
 //! Each of these types has its own state, and the types that it calls. Always holds: an operation is executed only if this node's
-//! replica leads, as far as it knows, or if the read allows another replica. A refusal names the leader's node.
+//! replica leads, as far as it knows, if the read allows another replica, or if it has the snapshot of this node's own transaction.
+//! A refusal names the leader's node.
 
 // What several jobs use.
 pub mod target;
 mod disk_space;
+mod vouches;
 mod pace;
 mod other_shards;
 pub mod views;

@@ -216,8 +216,12 @@ impl ShardService {
                     None => OperationReply::Reconciled,
                 }
             }
+            Operation::Lock(keys) => {
+                self.participant.lock_here(cx, existing()?, &keys).boxed().await?;
+                OperationReply::Reconciled
+            }
             Operation::CheckKeys(check) => {
-                self.participant.check_keys_here(cx, existing()?, check).boxed().await?
+                OperationReply::Taken(self.participant.check_keys_here(cx, existing()?, check).boxed().await?)
             }
             Operation::NoteStrays(hashes) => {
                 self.cluster
@@ -322,6 +326,7 @@ impl ShardService {
             request.behind.map_or(ReadSource::Primary, |behind| ReadSource::Replica(behind.at_least));
         let now = self.cluster.clock.monotonic();
         request.lock_wait_us.inspect(|total| offload.note_lock_wait(Duration::from_micros(*total)));
+        request.takes_vouch.inspect(|()| offload.take_vouches(from, request.shard));
         let at = match (request.at, request.written) {
             (Some(at), Some(written)) => {
                 let writes = self.participant.open.receive(request.shard, written);
@@ -343,6 +348,7 @@ impl ShardService {
             stamp: request.stamp,
             reads: ReadPreference {
                 cutoff: request.cutoff.map_or(Cutoff::None, Cutoff::At),
+                cutoff_from: request.cutoff.map(|_| from),
                 ..ReadPreference::default()
             },
             at,
@@ -354,15 +360,21 @@ impl ShardService {
         }
         let shard_ref = shard_ref.map(|shard_ref| ShardRef { source, ..shard_ref });
         let executed = self.execute(&cx, shard_ref.as_ref(), request.found.as_ref(), request.operation).await;
-        match executed.and_then(|reply| self.check_nesting(&reply).map(|()| reply)) {
+        let mut executed = executed.and_then(|reply| self.check_nesting(&reply).map(|()| reply));
+        if let (Err(_), Some(vouching), Some(replica)) = (&executed, cx.offload.vouching(), &replica) {
+            executed = crate::vouches::await_commit(vouching, replica).boxed().await.and(executed);
+        }
+        match executed {
             Ok(reply) => {
-                let applied = replica.map_or(LogIndex(0), |replica| replica.applied_index());
+                let last = replica.map(|replica| replica.last_applied());
                 let written =
                     cx.at.writes().and_then(|writes| self.participant.open.reply(request.shard, writes));
                 let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
                 Ok(Executed {
                     reply,
-                    applied,
+                    applied: last.map_or(LogIndex(0), |last| last.index),
+                    committed: last.filter(|_| cx.at.writes().is_some_and(|writes| writes.owner().is_some())),
+                    vouch: cx.offload.vouching().and_then(|vouching| *vouching.given.lock()),
                     written,
                     lock_wait_us: cx.offload.lock_wait_us(),
                     plans,

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(29));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(30));
 
 /// The newest version of the last release.
 pub const LAST_RELEASE: ClusterVersion = ClusterVersion(26);
@@ -50,6 +50,14 @@ pub enum Feature {
     SilentNodes,
     /// A large frame between nodes is sent in pieces.
     FramePieces,
+    /// A leader vouches for an entry that is not committed yet.
+    Vouches,
+    /// A transaction writes on its router's copies, and asks for its locks afterwards.
+    WritesOnCopies,
+    /// A transaction's increments of contended documents are evaluated again at its commit.
+    Counters,
+    /// The search of a queue's worker returns several documents.
+    Claims,
 }
 
 impl Feature {
@@ -69,6 +77,7 @@ impl Feature {
             | Feature::MissedDeletes
             | Feature::SilentNodes
             | Feature::FramePieces => 28,
+            Feature::Vouches | Feature::WritesOnCopies | Feature::Counters | Feature::Claims => 30,
         })
     }
 }

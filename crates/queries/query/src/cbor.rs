@@ -42,6 +42,24 @@ pub fn decode_document_key<C>(
     Ok(key)
 }
 
+/// Decodes keys of documents.
+pub fn decode_document_keys<C>(
+    decoder: &mut Decoder<'_>,
+    context: &mut C,
+) -> Result<Vec<Bytes>, minicbor::decode::Error> {
+    let keys: Vec<Bytes> = base::cbor::bytes::decode(decoder, context)?;
+    keys.iter().try_for_each(check_document_key).map_err(invalid)?;
+    Ok(keys)
+}
+
+/// Decodes the key of a document that is always there.
+pub fn decode_one_document_key<C>(
+    decoder: &mut Decoder<'_>,
+    context: &mut C,
+) -> Result<Bytes, minicbor::decode::Error> {
+    decode_document_key(decoder, context)?.ok_or_else(|| minicbor::decode::Error::message("a key is missing"))
+}
+
 /// Decodes keys of index entries, or their beginnings.
 pub fn decode_index_keys<C>(
     decoder: &mut Decoder<'_>,

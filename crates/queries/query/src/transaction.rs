@@ -167,7 +167,7 @@ pub struct DocumentChange {
     /// The new version. `None` if it is deleted.
     #[n(2)]
     pub document: Option<DocBuf>,
-    /// `Some` if the transaction only depends on this version: it is checked and locked, but not written, and `document` is `None`.
+    /// `Some` if the transaction only depends on this version: it is checked and locked against writers, but not written, and `document` is `None`.
     #[n(3)]
     pub kept: Option<()>,
 }
@@ -187,8 +187,18 @@ impl DocumentChange {
         })
     }
 
+    /// That a transaction depends on the version of a document in its snapshot, or on its absence.
+    pub fn of_read(snapshot: &dyn View, key: &Bytes) -> Result<DocumentChange> {
+        Ok(DocumentChange {
+            key: key.clone(),
+            version: version(snapshot, key)?,
+            document: None,
+            kept: Some(()),
+        })
+    }
+
     /// Whether the commit writes or deletes the document.
-    pub(crate) fn is_written(&self) -> bool {
+    pub fn is_written(&self) -> bool {
         self.kept.is_none()
     }
 }

@@ -45,6 +45,7 @@ pub(crate) fn changes(shard: &Shard, documents: &[(i32, Option<Document>)]) -> T
         documents: Arc::new(documents.iter().map(change).collect()),
         retried: None,
         events: None,
+        counters: Vec::new(),
     }
 }
 

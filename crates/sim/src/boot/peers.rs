@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::{Code, Error, Interrupt, InterruptReason, NodeId, Timestamp};
+use base::{Code, Error, Interrupt, InterruptReason, NodeId, ShardId, Timestamp};
 use futures::future::BoxFuture;
+use replica::Vouch;
 use router::peer::{Operation, Outage, PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::sync::oneshot;
 
@@ -59,6 +60,21 @@ impl Peers for PeerConnections {
 
     fn relay(&self, to: NodeId) -> Option<NodeId> {
         self.world.network.relay(self.from, to)
+    }
+}
+
+fn check_vouch(world: &World, (leader, shard): (NodeId, ShardId), vouch: Vouch, router: NodeId) {
+    let Some(replica) = world.node(leader).process().and_then(|process| process.host.shard(shard)) else {
+        return;
+    };
+    let checked = world
+        .ledger
+        .lock()
+        .quorums
+        .as_mut()
+        .map(|quorums| quorums.check_vouch((shard, replica.replica()), vouch.entry, router));
+    if let Some(Err(what)) = checked {
+        world.violation(what);
     }
 }
 
@@ -156,11 +172,26 @@ impl PeerConnections {
         let (from, router, own) = (self.from, process.router(), process.host.clock().clone());
         let (world, to) = (self.world.clone(), process.node());
         process.spawn(Box::pin(async move {
+            let shards = match &request {
+                PeerRequest::Operation(remote) => vec![remote.shard],
+                PeerRequest::Operations(many) => many.iter().map(|remote| remote.shard).collect(),
+                _ => Vec::new(),
+            };
             let answer = match (own.hear(clock).await, router) {
                 (Ok(()), Some(router)) => router.serve_peer(from, request, interrupt).await,
                 (Ok(()), None) => Err(PeerFailure::Unreachable("the node is starting".to_owned())),
                 (Err(ahead), _) => Err(PeerFailure::Unreachable(ahead.to_string())),
             };
+            let vouches = match &answer {
+                Ok(PeerReply::Operation(executed)) => vec![executed.vouch],
+                Ok(PeerReply::Operations(many)) => {
+                    many.iter().map(|executed| executed.as_ref().ok()?.vouch).collect()
+                }
+                _ => Vec::new(),
+            };
+            for (shard, vouch) in shards.into_iter().zip(vouches) {
+                vouch.inspect(|vouch| check_vouch(&world, (to, shard), *vouch, from));
+            }
             // The caller may have stopped waiting.
             let _ = tell.send((answer, world.tell_clock(to, &own)));
         }));

@@ -18,6 +18,7 @@ use base::versions::Feature;
 use base::{LogIndex, Namespace, NodeId, ReplicaId, ShardId, Term};
 use catalog::policy::Policy;
 use catalog::{Catalog, NodeRecord, NodeState, ShardPlacement};
+use replica::EntryId;
 use replica::entry;
 use replica::trace::Event;
 use storage::{LogEntry, ReplicaWrites};
@@ -45,6 +46,8 @@ pub(crate) struct Quorums {
     pub(crate) checked: BTreeMap<usize, u64>,
     /// The same for those of pairs.
     pub(crate) checked_pairs: u64,
+    /// The number of checked vouches.
+    pub(crate) checked_vouches: u64,
 }
 
 struct GroupQuorum {
@@ -203,6 +206,30 @@ impl Quorums {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Fails if a leader vouches for an entry that would lack a majority of disks even with that of the router.
+    pub(crate) fn check_vouch(
+        &mut self,
+        (shard, leader): (ShardId, ReplicaId),
+        entry: EntryId,
+        router: NodeId,
+    ) -> Result<(), String> {
+        let (Some(group), Some((owed, _))) =
+            (self.groups.get(&shard), self.proposed.get(&(leader, entry.index)))
+        else {
+            return Ok(());
+        };
+        let disks = self.disks.get(&(shard, entry.index, entry.term)).into_iter().flatten();
+        let (disks, owed) = (BTreeSet::from_iter(disks.chain([&router])), group.owed.min(*owed));
+        self.checked_vouches += 1;
+        match disks.len() > owed / 2 {
+            true => Ok(()),
+            false => Err(format!(
+                "{leader} vouched for {} of {shard} with the disks of {disks:?}, which are no majority of {owed} voters",
+                entry.index
+            )),
+        }
     }
 
     /// The catalog, the shards in use and the archives, each with the voters that it must reach.

@@ -134,7 +134,9 @@ impl SimulatedNode {
     /// that the process would report.
     pub(crate) async fn start_host(&self, world: &Arc<World>) -> Result<Arc<Process>, String> {
         world.trace(&format!("{} starts", self.id));
-        self.clock.set_drift(world);
+        if world.options.counts_rounds_on.is_none() {
+            self.clock.set_drift(world);
+        }
         let started = Process::start(world, self.id).await;
         let process = started.map_err(|fault| format!("{} does not start: {fault}", self.id))?;
         self.is_disk_used.store(true, Ordering::SeqCst);

@@ -314,6 +314,12 @@ impl Process {
         self.environment.fsync_ms.fetch_min(FAST_FSYNC_MS, Ordering::SeqCst);
     }
 
+    /// Makes all further fsyncs take exactly this long.
+    pub(crate) fn set_fsync(&self, ms: u64) {
+        self.environment.fsync_ms.store(0, Ordering::SeqCst);
+        self.slow_down_disk(ms);
+    }
+
     /// Makes all further fsyncs take this much longer.
     pub(crate) fn slow_down_disk(&self, ms: u64) {
         self.environment.slow_ms.store(ms, Ordering::SeqCst);

@@ -202,7 +202,7 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether it has a cache, and could keep more there without evicting anything.
+    /// Whether it could keep more in memory without evicting anything.
     fn has_spare_cache(&self) -> bool {
         false
     }

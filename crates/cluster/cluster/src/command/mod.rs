@@ -24,7 +24,7 @@ pub use query::write::{UpdateSpec, UpdateStatement, WriteStatement};
 
 pub use self::descriptions::{CollectionInfo, CollectionStats, IndexUse, number};
 pub use self::joint::{JointCommand, JointOutcome, JointReply, JointWork, Match, RunCommand, RunReply};
-pub use self::seek::{SeekCommand, SeekReply};
+pub use self::seek::{Choice, Choices, SeekCommand, SeekReply};
 pub use self::watch::{BackupStatus, ChangeMetrics, Scope, StreamStatus, Watch};
 pub use crate::context::{Found, OperationContext, ReadMode, ReadPreference, ReadSource};
 

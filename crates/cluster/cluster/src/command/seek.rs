@@ -1,7 +1,8 @@
 //! The search for the document of a write in all shards, because its filter does not determine the shard.
 
-use base::Namespace;
+use base::{Namespace, ShardId, Timestamp};
 use bytes::Bytes;
+use document::DocBuf;
 use minicbor::{Decode, Encode};
 use query::evaluate::{Ballot, Fence};
 
@@ -24,6 +25,46 @@ pub struct SeekCommand {
     /// The ballot of this attempt.
     #[n(3)]
     pub ballot: Ballot,
+    /// For a member of a write queue: how many matches it wants to choose from.
+    #[n(4)]
+    pub choices: Option<u16>,
+}
+
+/// The first matches of a search, in the order of its sort.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[cbor(array)]
+pub struct Choices {
+    /// The matches.
+    #[n(0)]
+    pub documents: Vec<Choice>,
+    /// Whether there is no other.
+    #[n(1)]
+    pub is_all: bool,
+}
+
+/// A match that a queue's worker may claim.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[cbor(array)]
+pub struct Choice {
+    /// Its shard.
+    #[n(0)]
+    pub shard: ShardId,
+    /// Its sort key.
+    #[cbor(n(1), with = "base::cbor::bytes")]
+    pub sort_key: Bytes,
+    /// Its key.
+    #[cbor(
+        n(2),
+        encode_with = "base::cbor::bytes::encode",
+        decode_with = "query::cbor::decode_one_document_key"
+    )]
+    pub key: Bytes,
+    /// The time of its version.
+    #[n(3)]
+    pub version: Timestamp,
+    /// That version.
+    #[n(4)]
+    pub document: DocBuf,
 }
 
 /// The reply to a [`SeekCommand`].
@@ -46,6 +87,9 @@ pub enum SeekReply {
             decode_with = "query::cbor::decode_ranked_key"
         )]
         found: Option<(Bytes, Bytes)>,
+        /// If they were asked for: the matches of all shards that were searched with this one.
+        #[n(2)]
+        choices: Option<Choices>,
     },
     /// In a transaction, whose shards need no permission: the sort key and the document key of the best match in this shard.
 

@@ -61,6 +61,8 @@ pub struct ReadPreference {
     pub is_majority: bool,
     /// The time up to which the read has every write.
     pub cutoff: Cutoff,
+    /// The other node that has sent the cutoff, so that its clock has reached it.
+    pub cutoff_from: Option<base::NodeId>,
 }
 
 /// The replica on which this node executes a read.

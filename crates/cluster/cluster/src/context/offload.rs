@@ -12,9 +12,10 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use base::{CollectionId, Interrupt, InterruptReason, Timestamp};
+use base::{CollectionId, Interrupt, InterruptReason, NodeId, ShardId, Timestamp};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use replica::Vouch;
 use tokio::sync::oneshot;
 
 use crate::context::plan_statistics::{PlanRecorder, PlanStatistics};
@@ -53,6 +54,18 @@ struct Shared {
     /// The collections that it has read. The first one needs no allocation.
     first_collection: OnceLock<CollectionId>,
     further_collections: Mutex<BTreeSet<CollectionId>>,
+    vouching: OnceLock<Box<Vouching>>,
+}
+
+/// An operation of another node that takes a vouch in place of a commit (`docs/decisions/157-two-disks.md`).
+#[derive(Debug)]
+pub struct Vouching {
+    /// That node.
+    pub node: NodeId,
+    /// The shard of the operation.
+    pub shard: ShardId,
+    /// The vouch on which its last write depends.
+    pub given: Mutex<Option<Vouch>>,
 }
 
 /// What statistics remember of a client's cursor between its batches. The router only keeps it for as long as the cursor.
@@ -95,6 +108,19 @@ impl Offload {
         if let Some(shared) = &self.shared {
             shared.cursor_account.get_or_init(|| Arc::clone(account));
         }
+    }
+
+    /// Lets the operation's writes to a shard be answered with a vouch for a node.
+    pub fn take_vouches(&self, node: NodeId, shard: ShardId) {
+        if let Some(shared) = &self.shared {
+            shared.vouching.get_or_init(|| Box::new(Vouching { node, shard, given: Mutex::default() }));
+        }
+    }
+
+    /// `None` unless the operation takes vouches.
+    #[inline]
+    pub fn vouching(&self) -> Option<&Vouching> {
+        self.shared.as_ref()?.vouching.get().map(Box::as_ref)
     }
 
     /// Notes that the operation reads a collection.

@@ -8,6 +8,8 @@
 //! none. Without any, the shards derive one for each changed document.
 
 mod cached;
+mod copies;
+mod counters;
 mod events;
 
 mod message;
@@ -23,7 +25,7 @@ use catalog::CollectionRecord;
 use document::DocBuf;
 use parking_lot::Mutex;
 use query::change_log::{PendingEvent, TransactionEvents};
-use query::encoding::TAG_META;
+use query::encoding::{TAG_INDEX, TAG_META};
 use query::evaluate::{Item, PieceTarget};
 use query::layered::Changes;
 use query::staged::{Owner, Size, Staging};
@@ -32,6 +34,9 @@ use storage::KvBatch;
 
 pub use self::cached::CachedWrites;
 use self::cached::{ChangedKeys, History, ReceivedEntries};
+pub use self::copies::Unlocked;
+use self::counters::Counters;
+pub use self::counters::{Counter, Counting};
 use self::events::EventNumbers;
 pub use self::events::Lane;
 
@@ -96,6 +101,8 @@ struct Buffered {
     savepoint: SavepointNumber,
     /// Whether the current statement is being repeated, perhaps because a node lacked the changes to stage it.
     sends_all: bool,
+    unlocked: Vec<Unlocked>,
+    counters: Counters,
     memory: Reservation,
 }
 
@@ -105,6 +112,8 @@ pub struct Primaries {
     history: History,
     /// For each shard: an index that no entry of the snapshot follows.
     closed: BTreeMap<ShardId, LogIndex>,
+    /// Whether the router's cache is full, or one of its copies has failed to execute a statement.
+    are_preferred: bool,
 }
 
 /// What was written since a buffer was received, and is not staged.
@@ -262,20 +271,10 @@ impl WriteBuffer {
         self.state.lock().locking
     }
 
-    /// Lets the current statement wait for a lock.
-    pub fn allow_lock_wait(&self) {
+    /// Says how the current statement locks documents, if the transaction locks any.
+    pub fn set_locking(&self, locking: Locking) {
         let mut state = self.state.lock();
-        state.locking = state.locking.and(Some(Locking::Wait));
-    }
-
-    /// An index of a shard that no entry of the snapshot follows, if its primary on another node has told one.
-    pub fn closed_index(&self, shard: ShardId) -> Option<LogIndex> {
-        self.state.lock().primaries.lock().closed.get(&shard).copied()
-    }
-
-    /// Notes such an index for the reply, if the buffer was received.
-    pub fn reply_closed(&self, index: LogIndex) {
-        self.state.lock().reply.iter_mut().for_each(|reply| reply.closed = Some(index));
+        state.locking = state.locking.and(Some(locking));
     }
 
     /// Whether it was received from another node. Then it has the changes of only one shard.
@@ -338,7 +337,18 @@ impl WriteBuffer {
         memory: Reservation,
     ) -> Result<WriteBuffer> {
         let Written {
-            shard, pairs, is_new, retried, unique, events, large, locking, caching, settled, ..
+            shard,
+            pairs,
+            is_new,
+            retried,
+            unique,
+            events,
+            large,
+            locking,
+            caching,
+            settled,
+            counting,
+            ..
         } = written;
         let (content, mut entries) = cached.map(|cached| (cached.content, cached.unique)).unwrap_or_default();
         unique.into_iter().for_each(|unique| entries.add(unique));
@@ -359,6 +369,7 @@ impl WriteBuffer {
         state.numbers.first_slot = large.as_ref().map_or(0, |large| large.slot);
         (state.is_new_here, state.retried, state.unique) = (is_new, retried, entries);
         (state.locking, state.settled) = (locking, settled.unwrap_or_default());
+        state.counters = Counters::received(shard, counting);
         state.savepoint = if caching.is_some() { AS_RECEIVED } else { 0 };
         state.reply = Some(Box::new(Reply { large, caching, ..Reply::default() }));
         state.memory.set(state.memory_bytes())?;
@@ -404,9 +415,11 @@ impl WriteBuffer {
         self.state.lock().shards.values().map(|writes| writes.address).collect()
     }
 
-    /// The last of these shards, which decides the transaction.
+    /// The one that decides the transaction: that of its most used counter, or else the last one.
     pub fn anchor(&self) -> Option<ShardAddress> {
-        self.state.lock().shards.last_key_value().map(|(_, writes)| writes.address)
+        let Buffered { shards, counters, .. } = &*self.state.lock();
+        let counted = counters.anchor.and_then(|(_, shard)| shards.get(&shard));
+        counted.or_else(|| shards.values().next_back()).map(|writes| writes.address)
     }
 
     /// The changes of a shard that are not staged. `None` if nothing was written to it.
@@ -529,6 +542,7 @@ impl WriteBuffer {
             unique: state.unique_entries((record.id, shard), &prefixes, changed.as_ref()),
             events,
             locking: state.locking,
+            counting: state.counters.message_for(shard),
             caching,
             settled: Some(state.settled.clone()).filter(|settled| !settled.is_empty()),
             ..Written::default()
@@ -562,7 +576,7 @@ impl WriteBuffer {
     pub fn take_reply(&self, cache: impl FnOnce(CachedWrites) -> bool) -> Option<Written> {
         let state = &mut *self.state.lock();
         let Reply { keys, events, large, has_staged, caching, closed, .. } = *state.reply.take()?;
-        let mut written = Written { closed, ..Written::default() };
+        let mut written = Written { closed, counting: state.counters.take_reply(), ..Written::default() };
         if let Some(ShardWrites { address, content, .. }) =
             state.shards.values().next().filter(|_| has_staged || !keys.is_empty())
         {
@@ -591,16 +605,17 @@ impl WriteBuffer {
 
     /// Adds what an operation on this shard has written on another node.
     pub fn add_reply(&self, asked: ShardId, written: Written) -> Result<()> {
-        {
-            let state = self.state.lock();
-            let Primaries { history, closed } = &mut *state.primaries.lock();
-            written.caching.inspect(|cached| history.note_cached(asked, cached.version));
-            if let Some(index) = written.closed {
-                // A later reply may name a higher index, which this node's replica has not reached yet.
-                closed.entry(asked).or_insert(index);
-            }
+        if let Some(cached) = written.caching {
+            self.state.lock().primaries.lock().history.note_cached(asked, cached.version);
         }
-        let Written { shard: Some(shard), pairs, moved, events, large, .. } = written else { return Ok(()) };
+        written.closed.inspect(|index| self.note_closed(asked, *index));
+        let Written { shard: Some(shard), pairs, moved, events, large, counting, .. } = written else {
+            return Ok(());
+        };
+        counting
+            .into_iter()
+            .flat_map(|own| own.counters)
+            .for_each(|counter| self.add_counter(shard.shard, counter));
         if let Some(Large { staging: Some(staging), has_events, slot, .. }) = large.map(|large| *large) {
             let mut state = self.state.lock();
             state.numbers.next_slot = state.numbers.next_slot.max(slot);
@@ -699,6 +714,11 @@ impl WriteBuffer {
             history.limit(state.sum(shard::Content::memory_bytes) + added + pairs.len() * KEY_OVERHEAD_BYTES);
         }
         let savepoint = state.savepoint;
+        if state.counters.are_allowed && state.reply.is_none() && withdraws_entry(state, shard.shard, &pairs)
+        {
+            // No commit checks a unique key that has existed only between two statements.
+            state.counters.are_allowed = false;
+        }
         let writes = state.writes_mut(shard);
         let replaced: usize = pairs.into_iter().map(|(key, value)| writes.add(savepoint, key, value)).sum();
         if state.cursor_bytes > 0 {
@@ -713,6 +733,13 @@ impl WriteBuffer {
             ),
         }
     }
+}
+
+/// Whether these changes remove an index entry that the transaction has added.
+fn withdraws_entry(state: &Buffered, shard: ShardId, pairs: &Pairs) -> bool {
+    let Some(ShardWrites { content, .. }) = state.shards.get(&shard) else { return false };
+    let mut removed = pairs.iter().filter(|(key, value)| value.is_none() && key.first() == Some(&TAG_INDEX));
+    removed.any(|(key, _)| content.changes.get(key).is_some_and(Option::is_some))
 }
 
 fn too_many_events() -> Error {

@@ -250,7 +250,14 @@ impl Cutoffs {
             let close = async {
                 match replica {
                     // No secondary waits for the commit index.
-                    Some(replica) => replica.close_at(time, &[]).await,
+                    Some(replica) => {
+                        replica
+                            .close_for(
+                                time,
+                                cx.reads.cutoff_from.filter(|_| cx.reads.cutoff.time() >= Some(time)),
+                            )
+                            .await
+                    }
                     None => self.snapshots.close_for_peer(shard, &at).await.map_err(unanswered),
                 }
             };

@@ -28,6 +28,8 @@ pub mod placement_key;
 pub mod pulse;
 pub mod replicas;
 pub mod resolve;
+pub mod reports;
+pub mod own_copies;
 pub mod retry;
 pub mod search_indexes;
 pub mod shard_machine;
@@ -50,6 +52,7 @@ use self::large_transactions::LargeTransactions;
 use self::members::Roster;
 use self::names::NameResolver;
 use self::options::RouterOptions;
+use self::own_copies::OwnCopies;
 use self::query_threads::Offloader;
 use self::read_at::SnapshotReads;
 use self::replicas::LocalReplicas;
@@ -85,6 +88,8 @@ pub struct Cluster {
     pub far_nodes: Arc<FarNodes>,
     /// Reads this node's replicas at a time in the past.
     pub snapshots: Arc<SnapshotReads>,
+    /// Lets transactions use this node's followers.
+    pub own_copies: Arc<OwnCopies>,
     /// Chooses the cutoffs of causal and majority reads.
     pub cutoffs: Arc<Cutoffs>,
     /// Finds the collection that a name means for an operation.
@@ -143,6 +148,7 @@ impl Cluster {
             clients: ClusterClients::new(&options, catalog.clone(), roster.clone(), builds.clone()),
             transactions: LargeTransactions::new(&options, catalog.clone(), roster.clone()),
             withheld: WithheldErrors::new(&options, roster.clone()),
+            own_copies: Arc::new(OwnCopies::new(&options, catalog.clone(), roster.clone())),
             search: SearchIndexes::new(&options, catalog.clone()),
             catalog,
             roster,

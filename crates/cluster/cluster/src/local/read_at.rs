@@ -17,7 +17,6 @@ use replica::{Lifetime, ReadView, ReplicaHandle, StateMachine};
 use super::catalog::{CatalogClient, unanswered};
 use super::options::RouterOptions;
 use super::replicas::{LocalReplicas, not_here, refused};
-use super::resolve::ShardRef;
 use crate::context::read_time::ReadTime;
 use crate::context::transaction::WriteBuffer;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
@@ -100,23 +99,6 @@ impl SnapshotReads {
         writes
             .closed_index(shard)
             .map(|index| if self.host.has_bug(Bug::LaggingReplicaRead) { LogIndex(0) } else { index })
-    }
-
-    /// Whether a client's transaction can read a shard on this node's secondary without waiting. The primary has then served it
-    /// before, and has told up to which index the snapshot goes.
-    pub fn has_snapshot_here(&self, cx: &OperationContext, shard_ref: &ShardRef) -> bool {
-        let Some((time, writes)) = cx.at.time().zip(cx.at.writes()) else { return false };
-        let Some(index) = self.closed_index(writes, shard_ref.shard) else { return false };
-        let Some(replica) = self.host.shard(shard_ref.shard) else { return false };
-        let needs_primary =
-            writes.is_new(shard_ref.record.id) || writes.staging_of(shard_ref.shard).is_some();
-        if needs_primary || replica.is_stopped() || replica.applied_index() < index {
-            return false;
-        }
-        // The primary learns outcomes first.
-        replica
-            .state_at(time)
-            .is_some_and(|then| then.prepared.iter().all(|open| !replica.state().prepared.contains(open)))
     }
 
     async fn ask_to_close<M: StateMachine>(

@@ -10,7 +10,7 @@ use query::encoding::{
     STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX, TAG_PREPARED, TAG_RETRY, TAG_SOURCE,
     TAG_STAGED, VACATED_TAGS, check_value, document_range,
 };
-use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
+use query::evaluate::{EvaluationBug, Evaluator, ProbeReply, Reader, ShardCommand, ShardReply, WriteContext};
 use query::staged::Area;
 use query::state::ShardState;
 use replica::bugs::Bug;
@@ -97,6 +97,11 @@ impl StateMachine for ShardMachine {
             }
             _ => false,
         }
+    }
+
+    /// The write that follows is evaluated again, and a new leader has neither reservations nor fences.
+    fn reveals_nothing(reply: &ShardReply) -> bool {
+        matches!(reply, ShardReply::Reserved(_) | ShardReply::Probed(ProbeReply::Fenced(_)))
     }
 
     /// The events of a prepared transaction get the time of its commit, which is later than that of its entry here. Those of

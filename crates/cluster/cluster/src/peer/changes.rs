@@ -1,6 +1,6 @@
-//! What a router with change streams asks other nodes.
+//! What a router asks other nodes for change streams, and for the snapshots of transactions.
 
-use base::{BootId, CollectionId, LogIndex, ShardId};
+use base::{BootId, CollectionId, LogIndex, ShardId, Timestamp};
 use minicbor::{Decode, Encode};
 use query::change_log::{LogPage, LogRead};
 use replica::activity::{ChangeNumber, Report};
@@ -20,6 +20,9 @@ pub struct ReportRequest {
     /// `None` for all.
     #[n(2)]
     pub collections: Option<Vec<CollectionId>>,
+    /// For a snapshot: the node waits instead until its leaders have applied their entries up to this time.
+    #[n(3)]
+    pub applied_until: Option<Timestamp>,
 }
 
 /// The reply to a [`ReportRequest`].

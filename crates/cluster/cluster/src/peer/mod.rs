@@ -204,6 +204,9 @@ pub enum PeerRequest {
     /// Asks whether the node's disk works.
     #[n(125)]
     LogWriteAge,
+    /// Waits until an entry is committed that the node has vouched for.
+    #[n(130)]
+    AwaitCommit(#[n(0)] ShardId, #[n(1)] replica::EntryId),
 }
 
 /// An operation with its context.
@@ -260,6 +263,9 @@ pub struct RemoteOperation {
     /// The stamp of what it writes.
     #[n(14)]
     pub stamp: Option<Stamp>,
+    /// `Some` if the sender takes a reply with a vouch for its own replica.
+    #[n(15)]
+    pub takes_vouch: Option<()>,
 }
 
 /// What a router says of one of its transactions.
@@ -375,6 +381,16 @@ pub enum Operation {
         #[n(1)]
         settled: bool,
     },
+    /// Locks documents that a transaction has written on its router's copy, and compares their versions with those of its snapshot.
+    #[n(73)]
+    Lock(
+        #[cbor(
+            n(0),
+            encode_with = "base::cbor::bytes::encode",
+            decode_with = "query::cbor::decode_document_keys"
+        )]
+        Vec<bytes::Bytes>,
+    ),
 }
 
 impl Operation {
@@ -447,7 +463,7 @@ pub enum PeerReply {
     /// To `CatalogWrite`.
     #[n(2)]
     CatalogWrite(#[n(0)] Box<catalog::Reply>),
-    /// To `CatalogIndex`, `ShardIndex` and `CloseShard`: the index. To `HandOver`: the commit index of the previous primary.
+    /// To `CatalogIndex`, `ShardIndex`, `AwaitCommit` and `CloseShard`: the index. To `HandOver`: the commit index of the previous primary.
     #[n(3)]
     Index(#[n(0)] LogIndex),
     /// To `Status`: the node's document in `psdb status --json`. To `Loads`: see `balancing`. To `ClientOperations`: see
@@ -532,6 +548,12 @@ pub struct Executed {
     /// The time of its newest event.
     #[n(4)]
     pub event_time: Option<Timestamp>,
+    /// `Some` if the reply counts only when the sender's replica has confirmed this.
+    #[n(5)]
+    pub vouch: Option<replica::Vouch>,
+    /// In a transaction: the last entry that the replica had applied, for the sender's copy.
+    #[n(6)]
+    pub committed: Option<replica::EntryId>,
 }
 
 /// The reply to an [`Operation`].
@@ -568,7 +590,7 @@ pub enum OperationReply {
     /// To `CollectionStats`.
     #[n(9)]
     CollectionStats(#[n(0)] CollectionStats),
-    /// To `Reconcile`, `AwaitCopies`, `TrimLogs` and `Archive`, and to the steps of a transaction that decide nothing.
+    /// To `Reconcile`, `Lock`, `AwaitCopies`, `TrimLogs` and `Archive`, and to the steps of a transaction that decide nothing.
     #[n(10)]
     Reconciled,
     /// To the steps `Commit` and `Decide` of a transaction.

@@ -3,19 +3,19 @@
 //! It asks only while a stream waits. Each node holds one request until a watched shard makes progress, or for a second. When a
 //! stream has seen an event, the nodes whose last report is older are asked again at once, and that request advances their clocks.
 //!
-//! Always holds: what is known of a node is its state at one moment. A lost or late report only delays streams.
+//! Always holds: a lost or late report only delays streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{BootId, CollectionId, NodeId, ShardId, Timestamp};
-use cluster::Cluster;
-use cluster::peer::{PeerReply, PeerRequest, ReportReply, ReportRequest};
+use cluster::peer::{PeerReply, PeerRequest, ReportRequest};
+use cluster::{Cluster, reports};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use replica::activity::{self, ChangeNumber, Closed, NodeStandings};
+use replica::activity::{ChangeNumber, Closed, ClosedFor};
 use shard::ShardService;
 
 use super::signal::{Listener, Signal};
@@ -35,7 +35,7 @@ const LISTED_COLLECTIONS_MAX: usize = 64;
 pub(super) struct Feed {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
-    nodes: Mutex<BTreeMap<NodeId, Known>>,
+    nodes: Mutex<reports::Reports>,
     subscribers: Mutex<Subscribers>,
     /// Changes whenever a stream begins to wait.
     demand: Signal<Demand>,
@@ -45,20 +45,12 @@ pub(super) struct Feed {
     reports: Signal,
 }
 
-/// The last report of a node.
-struct Known {
-    since: (BootId, ChangeNumber),
-    /// This node's clock when it asked for the report.
-    asked: Timestamp,
-    replicas: NodeStandings,
-}
-
 /// What the streams wait for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Demand {
-    /// Reports of this time or later.
+    /// LockedReports of this time or later.
     pub(super) time: Timestamp,
-    /// Reports that were asked for at this time or later.
+    /// LockedReports that were asked for at this time or later.
     pub(super) asked: Timestamp,
 }
 
@@ -113,28 +105,21 @@ impl Subscribers {
 }
 
 /// The latest reports, locked.
-pub(super) struct Reports<'f> {
-    nodes: parking_lot::MutexGuard<'f, BTreeMap<NodeId, Known>>,
+pub(super) struct LockedReports<'f> {
+    nodes: parking_lot::MutexGuard<'f, reports::Reports>,
     bug: replica::bugs::InjectedBug,
 }
 
-impl Reports<'_> {
+impl LockedReports<'_> {
     /// The latest time at which a shard, or the catalog, is known to be closed.
     pub(super) fn closed(&self, shard: ShardId) -> Option<Closed> {
-        let nodes = self.nodes.iter().map(|(node, known)| (*node, known.replicas.time, &known.replicas));
-        activity::closed(shard, nodes, self.bug)
+        self.nodes.closed(shard, ClosedFor::Events, Timestamp::default(), self.bug)
     }
 
     /// Whether its primary has answered a request of this time or later, as the primary. This node's clock has then reached the
     /// times of all writes that the shard has acknowledged before.
     pub(super) fn has_answered(&self, shard: ShardId, since: Timestamp) -> bool {
-        let fresh = self.nodes.iter().filter(|(_, known)| known.asked >= since);
-        activity::closed(
-            shard,
-            fresh.map(|(node, known)| (*node, known.replicas.time, &known.replicas)),
-            self.bug,
-        )
-        .is_some()
+        self.nodes.closed(shard, ClosedFor::Events, since, self.bug).is_some()
     }
 }
 
@@ -161,11 +146,11 @@ impl Feed {
     }
 
     /// The latest reports. That of this node is made now.
-    pub(super) fn reports(&self) -> Reports<'_> {
+    pub(super) fn reports(&self) -> LockedReports<'_> {
         let (node, mut nodes) = (self.cluster.node, self.nodes.lock());
-        let (asked, since) = (self.cluster.clock.now(), nodes.get(&node).map(|known| known.since.1));
-        adopt(&mut nodes, node, asked, self.shards.logs.report_now(since));
-        Reports { nodes, bug: self.cluster.host.injected_bug() }
+        let (asked, since) = (self.cluster.clock.now(), nodes.since(node).map(|(_, number)| number));
+        nodes.adopt(node, asked, self.shards.logs.report_now(since));
+        LockedReports { nodes, bug: self.cluster.host.injected_bug() }
     }
 
     /// Changes when there are later reports than those that the caller gets next.
@@ -218,7 +203,7 @@ impl Feed {
             () = self.keep_holding(node) => {}
             () = self.keep_confirming(node), if node != self.cluster.node => {}
         }
-        self.nodes.lock().remove(&node);
+        self.nodes.lock().0.remove(&node);
     }
 
     async fn keep_holding(&self, node: NodeId) {
@@ -234,7 +219,7 @@ impl Feed {
             let begun = self.cluster.clock.monotonic();
             since = tokio::select! {
                 biased;
-                reported = self.request(node, ReportRequest { since, hold_ms: HOLD_MS, collections }) => reported,
+                reported = self.request(node, ReportRequest { since, hold_ms: HOLD_MS, collections, applied_until: None }) => reported,
                 () = interest.changed() => continue,
             };
             let taken = self.cluster.clock.monotonic().since(begun);
@@ -257,7 +242,7 @@ impl Feed {
             let wanted = demand.see();
             let known = || {
                 let nodes = self.nodes.lock();
-                let known = nodes.get(&node);
+                let known = nodes.0.get(&node);
                 let is_behind =
                     known.is_none_or(|known| known.replicas.time < wanted.time || known.asked < wanted.asked);
                 (known.map(|known| known.since), is_behind)
@@ -265,7 +250,11 @@ impl Feed {
             match known() {
                 (_, false) => demand.changed().await,
                 (since, true) => {
-                    self.request(node, ReportRequest { since, hold_ms: 0, collections: None }).await;
+                    self.request(
+                        node,
+                        ReportRequest { since, hold_ms: 0, collections: None, applied_until: None },
+                    )
+                    .await;
                     if known().1 {
                         tokio::time::sleep(RETRY_PAUSE).await;
                     }
@@ -288,44 +277,8 @@ impl Feed {
             }
         };
         let since = (reply.boot, reply.report.number);
-        let is_known = adopt(&mut self.nodes.lock(), node, asked, reply);
+        let is_known = self.nodes.lock().adopt(node, asked, reply);
         self.wake();
         is_known.then_some(since)
-    }
-}
-
-/// Adds a report to what is known of a node. Returns whether all its changes are known now.
-fn adopt(nodes: &mut BTreeMap<NodeId, Known>, node: NodeId, asked: Timestamp, reply: ReportReply) -> bool {
-    let ReportReply { boot, report } = reply;
-    let since = (boot, report.number);
-    match nodes.get_mut(&node) {
-        Some(known)
-            if known.since.0 == boot
-                && (report.number, report.time) < (known.since.1, known.replicas.time) =>
-        {
-            // A report that was made later is at least as current.
-            known.asked = known.asked.max(asked);
-            true
-        }
-        Some(known) if known.since.0 == boot => {
-            if report.is_whole {
-                known.replicas.standings.clear();
-            }
-            known.replicas.standings.extend(report.standings);
-            (known.since, known.asked, known.replicas.time) = (since, known.asked.max(asked), report.time);
-            true
-        }
-        // That of an earlier process, or one that lacks what this process has not changed.
-        known
-            if !report.is_whole || known.as_ref().is_some_and(|known| report.time < known.replicas.time) =>
-        {
-            false
-        }
-        _ => {
-            let replicas =
-                NodeStandings { time: report.time, standings: report.standings.into_iter().collect() };
-            nodes.insert(node, Known { since, asked, replicas });
-            true
-        }
     }
 }

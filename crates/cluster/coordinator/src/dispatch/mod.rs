@@ -24,7 +24,7 @@ use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::bugs::Bug;
-use shard::client::ShardClient;
+use shard::client::{LeasedRead, ShardClient};
 
 use self::guesses::Guesses;
 pub(crate) use self::lookup::Located;
@@ -112,10 +112,12 @@ impl Dispatcher {
         let route = plan(request, &self.topology(cx));
         if route.wants_leases && !route.looks_up {
             let has_one_shard = matches!(&route.targets[..], [only] if only.others.is_empty());
-            // A read of one shard takes one call at most. A search loads the segments of all shards that it reads.
-            let is_simple = route.kind == Kind::Search
-                || has_one_shard && matches!(route.kind, Kind::Find | Kind::Summary);
-            self.client.want_leases(&route.record, is_simple);
+            let read = match route.kind {
+                Kind::Search => LeasedRead::Search,
+                Kind::Find | Kind::Summary if has_one_shard => LeasedRead::OfOneShard,
+                _ => LeasedRead::OfManyShards,
+            };
+            self.client.want_leases(&route.record, read);
         }
         route
     }

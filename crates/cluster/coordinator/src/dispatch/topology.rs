@@ -51,7 +51,7 @@ impl Topology for Live<'_> {
     }
 
     fn has_snapshot(&self, shard: &ShardRef) -> bool {
-        self.client.cluster().snapshots.has_snapshot_here(self.cx, shard)
+        self.client.cluster().own_copies.has_snapshot(self.cx, shard)
     }
 
     fn has_written(&self, shard: base::ShardId) -> bool {

@@ -44,8 +44,7 @@ pub(super) async fn find(
     };
     reads.cluster.work.count(record, Some(&scan.read), 1);
     if cx.reads.mode == ReadMode::Primary
-        && (reads.cluster.replicas.leads(&shard_ref)
-            || reads.cluster.snapshots.has_snapshot_here(cx, &shard_ref))
+        && (reads.cluster.replicas.leads(&shard_ref) || reads.cluster.own_copies.has_snapshot(cx, &shard_ref))
     {
         scan.size.documents_max = DOCUMENTS_ASKED as u64;
         let outcome = reads.dispatcher.local().scan(cx, &shard_ref, scan).await;

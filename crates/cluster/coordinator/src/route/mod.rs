@@ -19,6 +19,7 @@ use std::sync::Arc;
 use base::{NodeId, ShardId};
 use bson::{Document, doc};
 use catalog::CollectionRecord;
+use cluster::own_copies::SEARCHED_COPIES_MAX;
 use cluster::resolve::{ShardRef, mapped_shards};
 use query::directory::{HINTED, Keys};
 
@@ -111,10 +112,15 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
         shards = mapped_shards(&record);
     }
     let has_union = shards.len() > 1 && has_union(&record, guarantee);
-    let can_group = has_union
-        && may_group
-        && kind.can_group()
-        && (kind, guarantee) != (Kind::Probe, Guarantee::Transaction);
+    let (here, is_transaction) = (Some(topology.this_node()), guarantee == Guarantee::Transaction);
+    let is_here = |shard: &ShardRef| {
+        topology.primary(shard) == here || kind.only_reads() && topology.has_snapshot(shard)
+    };
+    // One search of this node's copies then takes no call.
+    let are_here =
+        is_transaction && has_union && shards.len() <= SEARCHED_COPIES_MAX && shards.iter().all(is_here);
+    let can_group =
+        has_union && may_group && kind.can_group() && (are_here || !is_transaction || kind != Kind::Probe);
     let has_directory = shards.len() > 1
         && guarantee != Guarantee::ReadPreference
         && query::directory::indexes(&record).next().is_some()
@@ -123,22 +129,20 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     // A join has other keys for each row.
     let looks_up = has_directory
         && may_look_up
+        && (!are_here || topology.prefers_directory())
         && (keys.is_some() || kind == Kind::Join)
         && is_lookup_cheaper(kind, &shards, keys.as_ref(), has_union, topology);
-    let (mut targets, mut wants_leases, here) = (Vec::new(), false, Some(topology.this_node()));
+    let (mut targets, mut wants_leases) = (Vec::new(), false);
     if may_lease && kind.can_use_leases() && guarantee == Guarantee::Linearizable {
         let (leased, follows) = take_leased(&mut shards, topology);
         add_targets(&mut targets, leased, can_group, |_| (here, Replica::Leased));
         wants_leases = follows;
     }
-    let is_transaction = guarantee == Guarantee::Transaction;
-    let choose = |shard: &ShardRef| match topology.primary(shard) {
-        node if !is_transaction => (node, Replica::Primary),
-        node if node == here || kind.only_reads() && topology.has_snapshot(shard) => {
-            (here, Replica::Snapshot)
-        }
+    let choose = |shard: &ShardRef| match is_transaction {
+        false => (topology.primary(shard), Replica::Primary),
+        true if are_here || is_here(shard) => (here, Replica::Snapshot),
         // A request to another node has the transaction's writes of one shard.
-        _ => (None, Replica::Primary),
+        true => (None, Replica::Primary),
     };
     add_targets(&mut targets, shards, can_group, choose);
     if let Some(hashes) = placed {

@@ -95,6 +95,7 @@ impl Described {
                 namespace: namespace(),
                 target: read,
                 statement_id: 0,
+                choices: None,
                 ballot: Ballot::FIRST,
             }),
             _ => Operation::Scan(ScanCommand::new(namespace(), Box::new(read))),

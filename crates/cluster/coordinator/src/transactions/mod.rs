@@ -3,13 +3,15 @@
 //! The first statement chooses a snapshot (`read_times`). All statements read it, with the transaction's own writes on top
 //! (`cluster::context::transaction`). At the end, the shards commit them, if their documents have not changed since (`query::transaction`).
 //! Until then, its writes exist only here, unless they are so many that shards stage them (`large`). The primaries lock its
-//! documents, and ask this node when it has ended (`shard::transactions::open`).
+//! documents, also those that this node's copies have evaluated (`locks`), and ask this node when it has ended (`shard::transactions::open`).
 //!
 //! Always holds: a transaction runs one statement at a time. One whose statement fails or is cancelled is aborted. After its
 //! commit was sent, only the shard knows the outcome.
 
+pub(crate) mod dependencies;
 mod internal;
 mod large;
+mod locks;
 mod registry;
 mod repeats;
 mod settled;
@@ -18,11 +20,12 @@ mod undone;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Timestamp, UserId};
 use bson::Document;
 use cluster::command::{CursorId, ReadPreference};
 use cluster::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement};
-use cluster::context::transaction::WriteBuffer;
+use cluster::context::transaction::{Locking, WriteBuffer};
 use cluster::far_nodes::FarNodes;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
@@ -40,6 +43,7 @@ use shard::client::unexpected;
 
 use self::registry::{CloseCursor, Phase, Running, TransactionRegistry};
 use self::settled::Settled;
+use crate::dispatch::Dispatcher;
 use crate::read_times::{Purpose, ReadTimes};
 
 pub(crate) use internal::{InternalTransaction, Outcome};
@@ -76,7 +80,7 @@ impl Chosen {
             _ => true,
         };
         if is_for_one && self.running.as_ref().is_some_and(|running| running.is_first) {
-            self.cx.at.writes().inspect(|writes| writes.allow_lock_wait());
+            self.cx.at.writes().inspect(|writes| writes.set_locking(Locking::Wait));
         }
     }
 
@@ -84,18 +88,12 @@ impl Chosen {
     fn repeat(mut self) {
         self.running.iter_mut().for_each(|running| running.is_repeated = true);
     }
-
-    /// The statement has succeeded, so its transaction goes on.
-    pub(crate) fn complete(self) {
-        if let Some(running) = self.running {
-            running.complete(&self.cx);
-        }
-    }
 }
 
 /// The transactions of this node's clients, from their first statement to their outcome.
 pub struct Transactions {
     cluster: Arc<Cluster>,
+    dispatcher: Arc<Dispatcher>,
     commits: CommitClient,
     read_times: Arc<ReadTimes>,
     registry: Arc<TransactionRegistry>,
@@ -107,7 +105,7 @@ impl Transactions {
     /// No transactions. Those to come close their cursors with `close_cursor` when they end.
     pub fn new(
         cluster: Arc<Cluster>,
-        commits: CommitClient,
+        dispatcher: Arc<Dispatcher>,
         read_times: Arc<ReadTimes>,
         close_cursor: CloseCursor,
     ) -> Transactions {
@@ -115,7 +113,14 @@ impl Transactions {
         let running = Arc::downgrade(&registry);
         assert!(cluster.transactions.running.set(running).is_ok(), "a node has one coordinator");
 
-        Transactions { cluster, commits, read_times, registry, settled: Arc::default() }
+        Transactions {
+            cluster,
+            commits: dispatcher.commits(),
+            dispatcher,
+            read_times,
+            registry,
+            settled: Arc::default(),
+        }
     }
 
     /// Lets a new cursor end with the transaction of the context, if there is one.
@@ -204,6 +209,15 @@ impl Transactions {
         loop {
             let chosen = self.at_read_time_for(cx, Some(namespace)).await?;
             write.inspect(|write| chosen.allow_lock_wait(write));
+            if let (Some(Operation::FindAndModify(_)), Some(owner)) =
+                (write, chosen.at.writes().and_then(|writes| writes.owner()))
+            {
+                // It promises the lock, also of a document that an earlier statement has written.
+                self.registry.await_locks(owner.id).await;
+                if !self.is_open(cx) {
+                    return Err(self.registry.abort_error(owner.id));
+                }
+            }
             match run(chosen.cx.clone()).await.inspect_err(|error| self.note_late_refusal(cx, &chosen, error))
             {
                 Ok(reply) => return Ok((chosen, reply)),
@@ -261,6 +275,8 @@ impl Transactions {
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
         let owner = Owner { id, since: chosen.time, router: self.cluster.node };
         let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(shown, owner));
+        writes.allow_counters(running.may_count && self.cluster.catalog.version().has(Feature::Counters));
+        self.cluster.own_copies.begin_transaction(&chosen, &writes);
         let at = Arc::new(chosen.with_writes(Some(writes)));
         self.registry.open(id, Arc::clone(&at))?;
         Ok((running, at))
@@ -280,7 +296,7 @@ impl Transactions {
                 (_, current) if !Arc::ptr_eq(&current, &awaited) => {}
                 (Phase::Open(at), _) => return Ok((self.registry.run(id, statement_lock), at)),
                 (Phase::Committing(_) | Phase::Committed, _) => return Err(committed(id.number)),
-                (Phase::Starting | Phase::Aborted, _) => return Err(aborted(id.number)),
+                (Phase::Starting | Phase::Aborted, _) => return Err(self.registry.abort_error(id)),
             }
         }
     }
@@ -301,6 +317,8 @@ impl Transactions {
         let known = match self.registry.find(session, cx.user, number, now) {
             Ok((_, statement_lock)) => {
                 _statement_lock = statement_lock.lock_owned().await;
+                // Otherwise it could overtake the holder of a lock.
+                self.registry.await_locks(TransactionId { session, number }).await;
                 self.registry.find(session, cx.user, number, now).map(|(phase, _)| phase)
             }
             Err(error) => Err(error),
@@ -308,10 +326,15 @@ impl Transactions {
         self.registry.note_seen(cx, session);
         let unknown = match known {
             Ok(Phase::Committed) => return Ok(()),
-            Ok(Phase::Starting | Phase::Aborted) => return Err(aborted(number)),
+            Ok(Phase::Starting | Phase::Aborted) => {
+                return Err(self.registry.abort_error(TransactionId { session, number }));
+            }
             Ok(Phase::Open(at)) => {
                 let id = TransactionId { session, number };
                 self.registry.begin_commit(id, Arc::clone(&at))?;
+                self.cluster.own_copies.note_transaction(&at);
+                let bug = self.cluster.host.injected_bug();
+                let has_counters = at.writes.as_ref().is_some_and(|writes| writes.settle_counters(bug));
                 // The commit goes on if its client disconnects. Otherwise a short timeout of a driver would abort the transaction,
                 // and others would wait for what it has prepared. The deadline and the limit of attempts still apply.
                 let cx = &OperationContext { interrupt: base::Interrupt::new(), ..cx.clone() };
@@ -323,6 +346,9 @@ impl Transactions {
                     Err(NotCommitted::Aborted(error)) => {
                         self.registry.enter(id, Phase::Aborted);
                         self.registry.count_conflict(&error);
+                        if has_counters {
+                            self.registry.note_counter_loss(id, self.cluster.clock.monotonic());
+                        }
                         Err(refused(number, error))
                     }
                     Err(NotCommitted::Unknown(error)) => Err(error),
@@ -380,16 +406,20 @@ impl Transactions {
         }
     }
 
-    /// Commits a transaction in all shards that it has written to. The last one is the anchor. So of several transactions that
-    /// write to the same two shards, the first that prepares the first shard wins, and they never refuse each other.
+    /// Commits a transaction in all shards that it has written to. The last one is the anchor, unless it has counters. So of
+    /// several transactions without counters that write to the same two shards, the first that prepares the first shard wins, and they never refuse each other.
     async fn commit_shards(
         &self,
         cx: &OperationContext,
         id: TransactionId,
         at: &Arc<ReadTime>,
     ) -> std::result::Result<(), NotCommitted> {
-        let mut others = at.writes.as_ref().map(|writes| writes.shards()).unwrap_or_default();
-        let Some(anchor) = others.pop() else { return Ok(()) };
+        let Some((mut others, anchor)) =
+            at.writes.as_ref().and_then(|writes| Some((writes.shards(), writes.anchor()?)))
+        else {
+            return Ok(());
+        };
+        others.retain(|shard| *shard != anchor);
         let large = match self.prepare_large(cx, id, anchor, at).await {
             Ok(large) => large,
             Err(error) => {
@@ -556,6 +586,15 @@ impl Transactions {
         }));
     }
 
+    /// The statement has succeeded, so its transaction goes on. It keeps its counters only if the statement `is_accounted` for (`dependencies`).
+    pub(crate) fn complete(&self, Chosen { cx, running }: Chosen, is_accounted: bool) {
+        if let Some(running) = running {
+            cx.at.writes().filter(|_| !is_accounted).inspect(|writes| writes.allow_counters(false));
+            self.request_locks(&cx);
+            running.complete(&cx);
+        }
+    }
+
     /// See `router::TransactionBackend::is_transaction_open`.
     pub fn is_open(&self, cx: &OperationContext) -> bool {
         let now = self.cluster.clock.monotonic();
@@ -582,6 +621,9 @@ impl Transactions {
             let phase =
                 self.registry.find(session, cx.user, number_of(cx)?, self.cluster.clock.monotonic())?.0;
             Ok(match phase {
+                Phase::Open(at) if self.cluster.host.has_bug(Bug::AnchorChangedAtCommit) => {
+                    at.writes.as_ref().and_then(|writes| writes.shards().pop())
+                }
                 Phase::Open(at) | Phase::Committing(at) => {
                     at.writes.as_ref().and_then(|writes| writes.anchor())
                 }

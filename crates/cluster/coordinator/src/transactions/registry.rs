@@ -25,6 +25,9 @@ pub(super) type CloseCursor = Box<dyn Fn(CursorId) + Send + Sync>;
 
 /// How long a transaction without statements keeps other transactions from its documents. Then the first one that commits wins.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
+/// After so many transactions of a session have failed because of their counters, its transactions take locks for so long.
+const COUNTER_LOSSES_MAX: u32 = 2;
+const WITHOUT_COUNTERS: Duration = Duration::from_secs(2);
 /// The memory that is counted for each session, also after its transaction has ended.
 const SESSION_BYTES: usize = 256;
 /// The memory that is counted in addition until the transaction ends: what its own reservation does not take from the budget.
@@ -122,6 +125,12 @@ struct Transaction {
     is_lasting: bool,
     /// It is dropped to wake those who wait for the transaction's locks.
     watched: Option<watch::Sender<()>>,
+    /// Each request for locks has a receiver until it is answered.
+    locking: Option<watch::Sender<()>>,
+    /// Whether a request for locks was refused, which has aborted the transaction.
+    is_refused: bool,
+    /// How many transactions of the session have failed in a row because they had counters, and when the last one has.
+    counter_losses: (u32, MonoTime),
     /// Held by the statement that runs.
     statement_lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -195,6 +204,8 @@ pub(crate) struct Running {
     session: SessionId,
     number: i64,
     pub(super) is_first: bool,
+    /// For a first statement: whether its transaction may have counters.
+    pub(super) may_count: bool,
     pub(super) is_repeated: bool,
     pub(super) notes_collections: bool,
     is_complete: bool,
@@ -255,6 +266,7 @@ impl TransactionRegistry {
             session: id.session,
             number: id.number,
             is_first: false,
+            may_count: false,
             is_repeated: false,
             notes_collections: false,
             is_complete: false,
@@ -281,6 +293,9 @@ impl TransactionRegistry {
         }
         self.memory.grow(OPEN_BYTES)?;
         self.started.fetch_add(1, Ordering::Relaxed);
+        let losses = sessions.get(&id.session).filter(|known| !matches!(known.phase, Phase::Committed));
+        let losses =
+            losses.map(|known| known.counter_losses).filter(|(_, last)| now.since(*last) < WITHOUT_COUNTERS);
         let transaction = Transaction {
             number: id.number,
             user: cx.user,
@@ -298,6 +313,9 @@ impl TransactionRegistry {
             has_started: false,
             is_lasting: false,
             watched: None,
+            locking: None,
+            is_refused: false,
+            counter_losses: losses.unwrap_or_default(),
             statement_lock: Arc::default(),
         };
         let statement_lock =
@@ -305,6 +323,7 @@ impl TransactionRegistry {
         sessions.insert(id.session, transaction);
         let mut running = self.run(id, statement_lock);
         running.is_first = true;
+        running.may_count = losses.is_none_or(|(count, _)| count < COUNTER_LOSSES_MAX);
         Ok(running)
     }
 
@@ -419,10 +438,46 @@ impl TransactionRegistry {
     }
 
     pub(super) fn enter(&self, id: TransactionId, phase: Phase) {
-        let mut sessions = self.sessions.lock();
-        if let Some(known) = sessions.get_mut(&id.session).filter(|known| known.number == id.number) {
-            self.set_phase(known, phase);
+        self.with(id, |known| self.set_phase(known, phase));
+    }
+
+    fn with<T>(&self, id: TransactionId, change: impl FnOnce(&mut Transaction) -> T) -> Option<T> {
+        self.sessions.lock().get_mut(&id.session).filter(|known| known.number == id.number).map(change)
+    }
+
+    /// Notes a request for locks, until the result is dropped.
+    pub(super) fn begin_locking(&self, id: TransactionId) -> Option<watch::Receiver<()>> {
+        self.with(id, |known| known.locking.get_or_insert_default().subscribe())
+    }
+
+    /// Waits until all requests for locks are answered.
+    pub(super) async fn await_locks(&self, id: TransactionId) {
+        if let Some(locking) = self.with(id, |known| known.locking.clone()).flatten() {
+            locking.closed().await;
         }
+    }
+
+    /// Aborts a transaction that has not got a lock.
+    pub(super) fn refuse(&self, id: TransactionId) {
+        self.with(id, |known| {
+            if self.abort_if_open(known) {
+                (known.is_refused, known.may_restart) = (true, false);
+                self.conflicts.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+
+    /// The error of a command in a transaction that was aborted. The first one after a refused lock reports that conflict.
+    pub(super) fn abort_error(&self, id: TransactionId) -> Error {
+        match self.with(id, |known| std::mem::take(&mut known.is_refused)) {
+            Some(true) => query::evaluate::conflict(),
+            _ => aborted(id.number),
+        }
+    }
+
+    /// Notes that a transaction has failed, and that a lock in place of its counters might have saved it.
+    pub(super) fn note_counter_loss(&self, id: TransactionId, now: MonoTime) {
+        self.with(id, |known| known.counter_losses = (known.counter_losses.0 + 1, now));
     }
 
     /// Closes a cursor when the session's transaction ends.

@@ -3,7 +3,7 @@
 //! 1. Each attempt looks up the collection, and gets a schedule (`route::writes`).
 //! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered`). A single-document write without the shard key
 //!    needs a search in all shards (`seek`), unless a placement key names its shard (`placement_key`).
-//!    Writes that want the same documents are serialized (`queued`).
+//!    Writes that want the same documents are coordinated by one node (`queued`).
 //! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline. An ordered command with
 //!    statements for many documents continues where it has stopped (`finished`).
 //! 4. A statement that turns out to change the shard of its document is repeated as a transaction (`moves`).
@@ -47,10 +47,11 @@ use self::generated_ids::GeneratedIds;
 use self::moves::{MoveLocks, moves_document};
 use self::ordered::OrderedWrite;
 use self::reply::{UncountedWrites, sort_results, write_reply};
-use self::seek::Seeker;
+use self::seek::{Queueing, Seeker};
 use self::statements::Sender;
 use crate::dispatch::Dispatcher;
 use crate::route::writes::{Destination, Destinations, Schedule, WriteRoute, may_move, schedule};
+use crate::transactions::dependencies::depends_only_on_writes;
 use crate::transactions::{Chosen, Repeats, Transactions};
 
 /// Executes the writes of this node's clients, and those of `$merge` and `$out`.
@@ -154,15 +155,17 @@ impl Writes {
         self.cluster.ids.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
         let (namespace, is_tolerant) = (command.namespace.clone(), command.tolerance.is_some());
-        match self.execute_in_transaction(cx, &namespace, create, Operation::Write(command)).await? {
-            (chosen, OperationReply::Write(reply)) => {
+        let write = Operation::Write(command);
+        match (self.execute_in_transaction(cx, &namespace, create, &write).await?, &write) {
+            ((chosen, OperationReply::Write(reply)), Operation::Write(command)) => {
                 // An error of one statement aborts the transaction.
                 if reply.write_errors.is_empty() || is_tolerant {
-                    chosen.complete();
+                    self.transactions
+                        .complete(chosen, depends_only_on_writes(&self.cluster, command, &reply));
                 }
                 Ok(reply)
             }
-            (_, other) => Err(unexpected(&other)),
+            ((_, other), _) => Err(unexpected(&other)),
         }
     }
 
@@ -174,9 +177,9 @@ impl Writes {
     ) -> Result<FindAndModifyReply> {
         let create = command.statement.may_insert();
         let namespace = command.namespace.clone();
-        match self.execute_in_transaction(cx, &namespace, create, Operation::FindAndModify(command)).await? {
+        match self.execute_in_transaction(cx, &namespace, create, &Operation::FindAndModify(command)).await? {
             (chosen, OperationReply::FindAndModify(reply)) => {
-                chosen.complete();
+                self.transactions.complete(chosen, false);
                 Ok(reply)
             }
             (_, other) => Err(unexpected(&other)),
@@ -198,11 +201,10 @@ impl Writes {
         cx: &OperationContext,
         namespace: &Namespace,
         create: bool,
-        operation: Operation,
+        operation: &Operation,
     ) -> Result<(Chosen, OperationReply)> {
         self.check_filter_room(cx, operation.statements())?;
-        let (operation, count_conflict) =
-            (&operation, |error: &Error| self.transactions.count_conflict(error));
+        let count_conflict = |error: &Error| self.transactions.count_conflict(error);
         let execute = |cx| async move {
             self.execute(&cx, namespace, create, &mut None, operation).await.inspect_err(count_conflict)
         };
@@ -281,7 +283,7 @@ impl Writes {
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         write: Operation,
-        tried: Option<&CollectionRecord>,
+        (tried, queueing): (Option<&CollectionRecord>, Queueing),
     ) -> Result<OperationReply> {
         match schedule(record, &write, cx.at.writes().is_some())? {
             WriteRoute::Whole(Destination::One(shard)) => self.dispatcher.call_shard(cx, &shard, write).await,
@@ -291,10 +293,10 @@ impl Writes {
                 {
                     return Ok(reply);
                 }
-                self.seeker.seek(cx, request, &write).boxed().await
+                self.seeker.seek(cx, request, &write, queueing).boxed().await
             }
             WriteRoute::Divided(schedule, destinations) => {
-                self.divide(cx, schedule, destinations, tried, None).await
+                self.divide(cx, schedule, destinations, (tried, queueing), None).await
             }
         }
     }
@@ -313,7 +315,10 @@ impl Writes {
         match (schedule(record, &write, false)?, &write) {
             (WriteRoute::Divided(schedule, all), _) => {
                 let rest = Destinations { positions, ..all };
-                finished.complete(self.divide(cx, schedule, rest, tried, Some(finished)).await, &[])
+                finished.complete(
+                    self.divide(cx, schedule, rest, (tried, Queueing::Never), Some(finished)).await,
+                    &[],
+                )
             }
             (WriteRoute::Whole(Destination::One(shard)), Operation::Write(command)) => {
                 let positions = Vec::from_iter(positions);
@@ -330,13 +335,13 @@ impl Writes {
         cx: &OperationContext,
         schedule: Schedule,
         destinations: Destinations<'_>,
-        tried: Option<&CollectionRecord>,
+        (tried, queueing): (Option<&CollectionRecord>, Queueing),
         finished: Option<&FinishedStatements>,
     ) -> Result<OperationReply> {
         let Writes { dispatcher, transactions, seeker, .. } = self;
         let Destinations { record, command, .. } = destinations;
         let (uncounted, mut reply) = (&UncountedWrites::default(), WriteReply::default());
-        let sender = Sender { dispatcher, seeker, cx, command, tried, finished, uncounted };
+        let sender = Sender { dispatcher, seeker, cx, command, tried, finished, uncounted, queueing };
         dispatcher.note_inserts(record, &command.statements);
         let done = match schedule {
             Schedule::InOrder if cx.at.writes().is_some() && may_move(record, &command.statements) => {
@@ -425,7 +430,17 @@ impl Attempt for WriteAttempts<'_> {
         {
             (Some(queue), _) => writes.attempt_queued(cx, &record, write, queue).await,
             (None, Some(finished)) => writes.attempt_rest(cx, &record, write, tried, finished).boxed().await,
-            (None, None) => writes.attempt(cx, &record, write, tried).await,
+            (None, None) => {
+                let joins = statements.len() == 1 && may_queue();
+                writes
+                    .attempt(
+                        cx,
+                        &record,
+                        write,
+                        (tried, if joins { Queueing::AfterConflict } else { Queueing::Never }),
+                    )
+                    .await
+            }
         };
         let Err(error) = executed else {
             self.tried.get_or_insert(record);

@@ -1,14 +1,15 @@
-//! Writes to several shards that want the same documents are serialized (`docs/decisions/073-ordered-runs-and-queues.md`).
+//! Writes to several shards that want the same documents are coordinated by one node (`docs/decisions/073-ordered-runs-and-queues.md`).
 //!
 //! Of the workers of a queue that search at once, all choose the same document and only one gets it. Runs that overlap may all fail.
 //! While their write queue is open (`shard::writes::contention`), routers send such writes to the node that leads the collection's first shard.
-//! It coordinates one at a time.
+//! Its workers claim different documents (`seek::claims`). Those that get none go on one at a time, and so do runs.
 //!
 //! Always holds: a queued attempt is an ordinary attempt with the identity of its write.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, Interrupt, LogIndex, Result};
 use catalog::{CollectionRecord, CollectionState};
 use cluster::OperationContext;
@@ -21,7 +22,7 @@ use futures::future::BoxFuture;
 use shard::writes::contention::{QueueKey, WriteQueue};
 
 use super::Writes;
-use super::seek::queue_of_seek;
+use super::seek::{Queueing, is_outrun, queue_of_seek};
 use crate::route::writes::{Destination, Schedule, WriteRoute, schedule};
 
 /// After this time, the next write begins although the previous one has not ended. That may wait for a lock or an election.
@@ -62,12 +63,12 @@ impl Writes {
                 Some(node) if node != self.cluster.node => {
                     self.dispatcher.delegate(cx, node, &first, write).await
                 }
-                _ => self.attempt_exclusively(cx, record, write, queue).await,
+                _ => self.attempt_here(cx, record, write, queue).await,
             }
         })
     }
 
-    fn attempt_exclusively<'a>(
+    fn attempt_here<'a>(
         &'a self,
         cx: &'a OperationContext,
         record: &'a Arc<CollectionRecord>,
@@ -75,12 +76,26 @@ impl Writes {
         queue: WriteQueue,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         Box::pin(async move {
+            let has_claims =
+                write.statements().len() == 1 && self.cluster.catalog.version().has(Feature::Claims);
+            let members = || Arc::strong_count(&queue);
+            if has_claims {
+                let claimed = self
+                    .attempt(cx, record, write.clone(), (None, Queueing::Member(members())))
+                    .boxed()
+                    .await;
+                if !is_outrun(&claimed) {
+                    return claimed;
+                }
+            }
+            let cx = &OperationContext { is_first_attempt: cx.is_first_attempt && !has_claims, ..cx.clone() };
             let lock = tokio::select! {
                 biased;
                 lock = tokio::time::timeout(WAIT_MAX, queue.lock()) => lock,
                 reason = cx.cancelled(&self.cluster.clock) => return Err(reason.error()),
             };
-            let mut attempt = self.attempt(cx, record, write, None).boxed();
+            let queueing = if has_claims { Queueing::Holder(members()) } else { Queueing::Never };
+            let mut attempt = self.attempt(cx, record, write, (None, queueing)).boxed();
             if let Ok(done) = tokio::time::timeout(EXCLUSIVE_MAX, &mut attempt).await {
                 return done;
             }
@@ -132,7 +147,7 @@ impl Writes {
             let queue = writes
                 .queue_key(&record, &write)
                 .map(|name| shards.writer.contention.open(&cluster.clock, name));
-            let reply = writes.attempt_exclusively(&cx, &record, write, queue.unwrap_or_default()).await?;
+            let reply = writes.attempt_here(&cx, &record, write, queue.unwrap_or_default()).await?;
             shards.check_nesting(&reply)?;
             let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
             Ok(Executed {
@@ -142,6 +157,8 @@ impl Writes {
                 lock_wait_us: cx.offload.lock_wait_us(),
                 plans,
                 event_time,
+                vouch: None,
+                committed: None,
             })
         };
         match offload::run(|task| self.cluster.spawner.spawn_query(task), interrupt, serve).await {

@@ -21,8 +21,8 @@ use super::duplicates::Rivals;
 use super::finished::FinishedStatements;
 use super::placement_key::send_home;
 use super::reply::{UncountedWrites, merge, not_as_refused};
-use super::seek::Seeker;
 use super::seek::lost_upsert::LostUpserts;
+use super::seek::{Queueing, Seeker};
 use crate::conflicts::ConflictRetries;
 use crate::dispatch::{Dispatcher, Routed};
 use crate::route::placement_key::former_shard;
@@ -43,6 +43,7 @@ pub(super) struct Sender<'a> {
     pub(super) tried: Option<&'a CollectionRecord>,
     pub(super) finished: Option<&'a FinishedStatements>,
     pub(super) uncounted: &'a UncountedWrites,
+    pub(super) queueing: Queueing,
 }
 
 impl Sender<'_> {
@@ -232,7 +233,10 @@ impl Sender<'_> {
         let done = match request.kind {
             Kind::Probe => match self.try_home(at, request, reply).await? {
                 Some(request) => {
-                    self.seeker.seek_statement(self.cx, self.command, at, request, reply).boxed().await
+                    self.seeker
+                        .seek_statement(self.cx, self.command, at, (request, self.queueing), reply)
+                        .boxed()
+                        .await
                 }
                 None => Ok(()),
             },
@@ -335,7 +339,13 @@ impl Sender<'_> {
             update.upsert = upserts;
         }
         self.seeker
-            .seek_statement(self.cx, &single, 0, Request { kind: Kind::Probe, ..request }, &mut reply)
+            .seek_statement(
+                self.cx,
+                &single,
+                0,
+                (Request { kind: Kind::Probe, ..request }, Queueing::Never),
+                &mut reply,
+            )
             .await?;
         Ok(Some(reply))
     }

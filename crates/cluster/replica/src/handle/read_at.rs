@@ -18,6 +18,20 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// Closes the shard at a time that these nodes have `promised` before this call ([`base::HybridClock::promise`]). Returns the index of the
     /// last entry that may have an earlier time. Fails with `NotWritablePrimary` if this replica does not lead.
     pub async fn close_at(&self, time: Timestamp, promised: &[NodeId]) -> base::Result<LogIndex> {
+        self.close(time, promised, None).await
+    }
+
+    /// The same for a time that the clock of another node has reached.
+    pub async fn close_for(&self, time: Timestamp, node: Option<NodeId>) -> base::Result<LogIndex> {
+        self.close(time, &[], node).await
+    }
+
+    async fn close(
+        &self,
+        time: Timestamp,
+        promised: &[NodeId],
+        reached_on: Option<NodeId>,
+    ) -> base::Result<LogIndex> {
         let (closed, index) = *self.shared.closed.lock();
         if time <= closed {
             return Ok(index);
@@ -27,7 +41,9 @@ impl<M: StateMachine> ReplicaHandle<M> {
         if self.context.has_bug(Bug::CloseWithoutMajority) {
             return Ok(self.commit_index());
         }
-        let (reached, index) = self.ask(|answer| Control::Close(time, promised.to_vec(), answer)).await??;
+        let (reached, index) = self
+            .ask(|answer| Control::Close { time, promised: promised.to_vec(), reached_on, answer })
+            .await??;
         let mut closed = self.shared.closed.lock();
         *closed = (*closed).max((reached, index));
         Ok(index)

@@ -50,10 +50,11 @@ impl<M: StateMachine> Owner<M> {
                     let _ = answer.send(self.grant_read_lease(node, entries_max));
                 }
                 Control::Position(answer) => drop(answer.send(self.position())),
+                Control::Committed(entry) => self.core.group.learn_commit(entry),
                 Control::Wake => self.role.wake(&mut self.core),
-                Control::Close(time, promised, answer) => {
+                Control::Close { time, promised, reached_on, answer } => {
                     self.update_role();
-                    let closing = Closing::new(&self.core, time, &promised);
+                    let closing = Closing::new(&self.core, time, &promised, reached_on);
                     if let Some((leader, answer)) = self.role.leader_for(answer) {
                         leader.close(&mut self.core, closing, answer);
                     }

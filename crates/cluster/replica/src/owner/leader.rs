@@ -12,6 +12,7 @@ mod log_stall;
 pub(crate) mod proofs;
 pub(crate) mod receipts;
 mod votes;
+mod vouches;
 mod witness_feed;
 
 use std::collections::VecDeque;
@@ -25,6 +26,7 @@ use self::log_stall::LogStall;
 use self::proofs::{AwaitingClose, AwaitingProof};
 use self::receipts::Receipts;
 use self::votes::WaitingChange;
+use self::vouches::VouchBudget;
 use self::witness_feed::Feed;
 use super::core::Core;
 use super::replication::catch_up::{CatchUps, MissingVoters};
@@ -51,6 +53,7 @@ pub(crate) struct Leader<M: StateMachine> {
     /// Answers that wait until an entry is committed, in log order.
     awaiting_commit: VecDeque<AwaitingCommit<M::Reply>>,
     pub(crate) receipts: Receipts,
+    vouch_budget: VouchBudget,
     /// Answers that wait for a proof of leadership.
     awaiting_proof: Vec<AwaitingProof<M::Reply>>,
     /// Requests to close the shard at a time.
@@ -80,6 +83,8 @@ impl<M: StateMachine> Leader<M> {
         core.serve_early();
         count(&core.context.metrics.elections_won, 1);
         let (term, first) = (core.group.term(), core.group.last_index());
+        // An entry that this replica has vouched for in an earlier term is before `first`, or is lost.
+        core.shared.announced.limit(first.get());
         *core.shared.election.lock() = Some((term, first, core.clock().now()));
         let admission = Admission::new(BacklogShare::new(core.context.backlog.clone()), first);
         core.trace(|| Event::Leads { term, first });
@@ -91,6 +96,7 @@ impl<M: StateMachine> Leader<M> {
             admission,
             awaiting_commit: VecDeque::new(),
             receipts: Receipts::default(),
+            vouch_budget: VouchBudget::default(),
             awaiting_proof: Vec::new(),
             awaiting_close: Vec::new(),
             awaiting_copies: Vec::new(),

@@ -160,3 +160,23 @@ async fn a_promised_time_is_closed_without_a_round_only_under_the_lease_and_if_a
     tokio::time::sleep(replica::LEASE_MAX).await;
     assert!(!closes(&NODES).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_time_that_another_voter_has_reached_is_closed_without_a_round_only_under_the_lease() {
+    let cluster = start().await;
+    let leader = cluster.handle(NODES[0]);
+    leader.write(KvCommand::Set("k".to_owned(), "value".to_owned())).await.expect("written");
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    NODES.into_iter().skip(1).for_each(|node| cluster.cut(NODES[0], node));
+    let closes = async |node| {
+        let time = cluster.node(NODES[0]).host.clock().ahead_by(0);
+        let closed = tokio::time::timeout(Duration::from_millis(5), leader.close_for(time, node)).await;
+        matches!(closed, Ok(Ok(_)))
+    };
+    for node in [None, Some(NODES[0]), Some(NodeId(99))] {
+        assert!(!closes(node).await, "{node:?} makes no majority");
+    }
+    assert!(closes(Some(NODES[1])).await);
+    tokio::time::sleep(replica::LEASE_MAX).await;
+    assert!(!closes(Some(NODES[1])).await);
+}

@@ -6,7 +6,7 @@
 use base::{Interrupt, NodeId};
 use cluster::context::connection;
 use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
-use cluster::replicas::refused;
+use cluster::replicas::{not_here, refused};
 use controller::loads::loads_here;
 use futures::future::{BoxFuture, join_all};
 use replica::Lifetime;
@@ -53,6 +53,12 @@ impl Router {
                     .map(PeerReply::Index),
                 PeerRequest::ShardIndex(shard) => {
                     self.cluster.replicas.shard_index_here(shard).await.map(PeerReply::Index)
+                }
+                PeerRequest::AwaitCommit(shard, entry) => {
+                    let replica = self.cluster.host.shard(shard).ok_or_else(|| not_here(shard))?;
+                    let committed = replica.await_commit(entry).await;
+                    committed.map_err(|error| refused(&replica, self.cluster.node, error))?;
+                    Ok(PeerReply::Index(entry.index))
                 }
                 PeerRequest::ReadLeases { shards, entries_max } => {
                     // Commits wait for the holders of leases.

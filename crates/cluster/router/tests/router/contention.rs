@@ -172,6 +172,7 @@ async fn an_orphaned_prepare_is_aborted_although_the_hybrid_clock_is_ahead() {
             documents: Arc::new(vec![change]),
             retried: None,
             events: None,
+            counters: Vec::new(),
         }),
     };
     shard.write(ShardCommand::Transaction(Box::new(prepare))).await.expect("prepares");

@@ -238,8 +238,9 @@ async fn a_transaction_of_another_node_gets_a_document_only_when_its_holder_has_
         [1, 2, 3, 4].map(|number| Client::transaction(&cluster, u32::from(number) % 3 + 1, number));
     first.write(increment(0)).await;
     second.write(increment(1)).await;
-    let (refused, tenths) = timed(second.try_write(vec![increment(0)])).await;
-    assert_eq!((refused.expect_err("conflicts").code, tenths), (Code::WRITE_CONFLICT, 0));
+    // Its router's copy evaluates the write, so the next command reports the conflict.
+    assert_eq!(second.write(increment(0)).await, 1);
+    assert_eq!(timed(second.commit_after(0)).await, (Err(Code::WRITE_CONFLICT), 0));
     assert_eq!(join!(third.write(increment(0)), first.commit_after(50)), (1, Ok(())));
     assert_eq!(third.write(increment(1)).await, 1);
     pause(6_000).await;

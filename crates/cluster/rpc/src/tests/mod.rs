@@ -72,6 +72,8 @@ fn a_reply_that_cannot_be_encoded_does_not_affect_other_operations() {
             lock_wait_us: None,
             plans: None,
             event_time: None,
+            vouch: None,
+            committed: None,
         })
     };
     let outcomes =
@@ -132,7 +134,7 @@ fn seeks_and_their_results_are_checked() {
     for key in [Bytes::new(), Bytes::from_static(encoding::STATE_KEY), long] {
         assert!(is_refused(&Found { tentative: None, fence: None, key: Some(key.clone()), upsert_id: None }));
         let found = Some((Bytes::new(), key));
-        assert!(is_refused(&SeekReply::Fenced { fence: samples::fence(), found }));
+        assert!(is_refused(&SeekReply::Fenced { fence: samples::fence(), found, choices: None }));
     }
 }
 

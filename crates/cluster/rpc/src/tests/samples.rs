@@ -5,6 +5,7 @@ mod definitions;
 mod directory;
 mod joint;
 mod search;
+mod transactions;
 mod transport;
 
 use base::cbor::COUNTER_MAX;
@@ -19,25 +20,25 @@ use document::{Collation, DocBuf, DocRef, HashRange, ShardKey};
 use query::encoding;
 use query::evaluate::{Ballot, Batch, Fence};
 use query::execute::HashScope;
-use query::staged::{Layer, Owner, Size, Staging};
+use query::staged::{Layer, Owner};
 use query::state::{Driver, Origin, Reached, Source};
-use query::transaction::{Decision, Retried, RetriedOutcome, ShardAddress, TransactionId, TransactionStep};
+use query::transaction::{Decision, RetriedOutcome, ShardAddress, TransactionId, TransactionStep};
 use router::command::{
-    AggregateCommand, CollectionStats, CountCommand, CursorId, DistinctCommand, ExplainCommand,
-    FindAndModifyCommand, FindAndModifyReply, Found, Hint, IndexRange, IndexUse, ReadSpec, ScanCommand,
-    ScanReply, ScanSize, SeekCommand, SeekReply, StatementCount, UpdateSpec, UpdateStatement, Verbosity,
-    WriteCommand, WriteReply, WriteStatement,
+    AggregateCommand, Choice, Choices, CollectionStats, CountCommand, CursorId, DistinctCommand,
+    ExplainCommand, FindAndModifyCommand, FindAndModifyReply, Found, Hint, IndexRange, IndexUse, ReadSpec,
+    ScanCommand, ScanReply, ScanSize, SeekCommand, SeekReply, StatementCount, UpdateSpec, UpdateStatement,
+    Verbosity, WriteCommand, WriteReply, WriteStatement,
 };
 use router::peer::{
     Behind, CopyReply, CopyRequest, DigestReport, Executed, GroupReport, Liveness, NodeReport, Operation,
     OperationReply, PeerFailure, PeerReply, PeerRequest, PrimaryReport, RemoteOperation,
 };
 use router::read_time::ReadTime;
-use router::transaction::{Lane, Large, UniqueEntries, Written};
 use router::{ClientRequest, PlanStatistics, SessionSelection};
 use storage::Direction;
 
 use self::definitions::{access_change, collection_options, created, facts};
+use self::transactions::written;
 pub(super) use self::transport::{
     frames, greetings, join_answers, join_requests, pings, pongs, raft_messages, snapshot_answers,
     snapshot_parts,
@@ -241,9 +242,14 @@ pub(super) fn found() -> [Option<Found>; 3] {
 }
 
 pub(super) fn seeks() -> [SeekCommand; 2] {
-    let seek =
-        SeekCommand { namespace: namespace(), target: read(), statement_id: i32::MIN, ballot: ballot() };
-    [SeekCommand { target: ReadSpec::default(), statement_id: 0, ..seek.clone() }, seek]
+    let seek = SeekCommand {
+        namespace: namespace(),
+        target: read(),
+        statement_id: i32::MIN,
+        ballot: ballot(),
+        choices: Some(u16::MAX),
+    };
+    [SeekCommand { target: ReadSpec::default(), statement_id: 0, choices: None, ..seek.clone() }, seek]
 }
 
 pub(super) fn reached() -> Reached {
@@ -327,6 +333,7 @@ fn operations() -> Vec<Operation> {
     operations.extend(explained());
     operations.push(Operation::NoteStrays(vec![0, u64::MAX]));
     let age = query::evaluate::ReservationAge { time: Timestamp { seconds: 5, counter: 6 }, hash: u64::MAX };
+    operations.push(Operation::Lock(vec![key()]));
     operations.push(Operation::CheckKeys(query::evaluate::KeyCheck {
         age,
         keys: index_keys(),
@@ -374,42 +381,16 @@ fn index_keys() -> Vec<Bytes> {
     vec![query::encoding::index_prefix(base::IndexId(3)).into()]
 }
 
-/// What a transaction has written: a document, and the deletion of another one.
-fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
-    let time = Timestamp { seconds: 5, counter: 6 };
-    let document = DocBuf::encode(&doc! { "_id": 1 }).expect("encodes");
-    let value = query::encoding::encode_document(document.bytes(), time);
-    let deleted = query::encoding::document_key(&document::Value::Int32(2)).into();
-    let pairs = vec![(key(), Some(value)), (deleted, None)];
-    let retried = Retried {
-        session: SessionId([5; 16]),
-        number: 7,
-        statements: vec![0, i32::MAX],
-        outcome: outcome(document.clone()),
-        fences: Some(vec![(ShardId(9), Fence { ballot: Ballot::FIRST, since: time })]),
-    };
-    let size = Size { documents: 1, document_bytes: 2, bytes: u64::MAX };
-    let staging = Some(Staging { layer: layer(), size, has_events: true });
-    let lane = Lane { first: 1, step: 2 };
-    let large = Large { owner: owner(), staging, is_partial: true, has_events: true, slot: 3, lane };
-    Written {
-        shard: Some(shard_address()),
-        pairs,
-        is_new: true,
-        moved: vec![document],
-        retried: Some(retried),
-        unique: vec![UniqueEntries {
-            shard: ShardId(9),
-            added: index_keys(),
-            removed: index_keys(),
-            staged: Some(layer()),
-        }],
-        large: Some(Box::new(large)),
-        events: Some(changes::transaction_events()),
-        locking: Some(router::transaction::Locking::Wait),
-        caching: Some(router::transaction::Caching { since: Some(1), version: u64::MAX }),
-        closed: Some(LogIndex(COUNTER_MAX)),
-        settled: Some(vec![owner().id]),
+const ENTRY: replica::EntryId = replica::EntryId { term: Term(COUNTER_MAX), index: LogIndex(COUNTER_MAX) };
+
+fn choice() -> Choice {
+    let version = Timestamp { seconds: 5, counter: 6 };
+    Choice {
+        shard: ShardId(9),
+        sort_key: Bytes::from_static(b"\x00"),
+        key: key(),
+        version,
+        document: document(),
     }
 }
 
@@ -440,6 +421,7 @@ pub(super) fn remote_operations() -> Vec<RemoteOperation> {
             lock_wait_us: None,
             cutoff: None,
             stamp: session.map(|_| changes::stamp()),
+            takes_vouch: session.map(drop),
         }
     };
     (0..).zip(operations()).zip(found().into_iter().cycle()).map(remote).collect()
@@ -546,6 +528,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::RefreshCatalog);
     requests.push(PeerRequest::Health);
     requests.extend([PeerRequest::WallClock, PeerRequest::LogWriteAge]);
+    requests.push(PeerRequest::AwaitCommit(ShardId(COUNTER_MAX), ENTRY));
     requests.push(directory::table_request());
     requests.push(PeerRequest::IsBuilding(ShardId(3)));
     let births = router::peer::BirthProgressRequest { targets: vec![ShardId(3)], is_urgent: true };
@@ -655,8 +638,12 @@ fn operation_replies() -> Vec<OperationReply> {
         OperationReply::Scan(unranked),
         OperationReply::Scan(ScanReply::default()),
         OperationReply::Seek(SeekReply::Executed),
-        OperationReply::Seek(SeekReply::Fenced { fence: fence(), found: best }),
-        OperationReply::Seek(SeekReply::Fenced { fence: fence(), found: None }),
+        OperationReply::Seek(SeekReply::Fenced {
+            fence: fence(),
+            found: best,
+            choices: Some(Choices { documents: vec![choice()], is_all: true }),
+        }),
+        OperationReply::Seek(SeekReply::Fenced { fence: fence(), found: None, choices: None }),
         OperationReply::Seek(SeekReply::Outranked(ballot())),
         OperationReply::Received(source.clone()),
         OperationReply::Received(Source { reached: Reached::default(), ..source }),
@@ -684,6 +671,8 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         lock_wait_us: None,
         plans: None,
         event_time: None,
+        vouch: None,
+        committed: None,
     };
     let executed: Vec<_> = operation_replies()
         .into_iter()
@@ -750,6 +739,8 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
                 indexes: vec!["{ a: 1 }".to_owned()],
             }),
             event_time: Some(Timestamp { seconds: 5, counter: 6 }),
+            vouch: Some(replica::Vouch { entry: ENTRY, follower: ReplicaId(3) }),
+            committed: Some(ENTRY),
         }))),
         Ok(PeerReply::Health(Box::new(NodeReport {
             relayed: Some(vec![(base::NodeId(2), base::NodeId(3))]),

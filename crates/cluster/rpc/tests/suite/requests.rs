@@ -44,6 +44,7 @@ fn insert(megabytes: usize) -> PeerRequest {
         stamp: None,
         written: None,
         lock_wait_us: None,
+        takes_vouch: None,
     }))
 }
 

@@ -4,22 +4,25 @@
 //! holds:
 //! - Each attempt at a write has the same identity.
 //! - A shard's reply comes from a node that led the shard when it replied, unless the read preference allows a
-//!   secondary.
+//!   secondary, or the router's own copy has the snapshot of the transaction.
 
 mod needed;
 mod pairs;
 mod read_leases;
 mod read_preference;
 pub mod settle;
+mod vouches;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, LogIndex, MonoTime, NodeId, Result, ShardId};
 use catalog::{Catalog, ShardPlacement};
 use cluster::catalog::unanswered;
 use cluster::command::{CursorId, Found, ReadMode};
+use cluster::context::transaction::Locking;
 use cluster::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
@@ -29,6 +32,7 @@ use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 
+pub use self::read_leases::LeasedRead;
 use crate::other_shards::OtherShards;
 use crate::service::ShardService;
 
@@ -45,6 +49,7 @@ pub struct ShardClient {
     /// back behind it.
     seen: Mutex<BTreeMap<ShardId, LogIndex>>,
     lease_demand: Arc<read_leases::LeaseDemand>,
+    vouches_paused_until: Mutex<MonoTime>,
 }
 
 impl ShardClient {
@@ -56,6 +61,7 @@ impl ShardClient {
             silent: Mutex::default(),
             seen: Mutex::default(),
             lease_demand: Arc::default(),
+            vouches_paused_until: Mutex::default(),
         })
     }
 
@@ -125,6 +131,8 @@ impl ShardClient {
             return Box::pin(self.read_by_preference(cx, &shard_ref, operation)).await;
         }
         let here = self.cluster.host.shard(shard_ref.shard);
+        let node =
+            node.or_else(|| self.runs_on_copy(cx, &shard_ref, &operation).then_some(self.cluster.node));
         let node = match node.or_else(|| self.primary_node(shard_ref.placement(), here.as_ref())) {
             Some(node) => node,
             // An election is in progress, and this replica learns its result.
@@ -189,13 +197,22 @@ impl ShardClient {
     /// The node that an operation goes to, if that is certainly another node.
     fn other_node(&self, cx: &OperationContext, asked: &ShardCall) -> Option<NodeId> {
         let by_role = || match cx.reads.mode {
-            ReadMode::Primary => {
+            ReadMode::Primary if !self.runs_on_copy(cx, &asked.shard_ref, &asked.operation) => {
                 let here = self.cluster.host.shard(asked.shard_ref.shard);
                 self.primary_node(asked.shard_ref.placement(), here.as_ref())
             }
             _ => None,
         };
         asked.node.or_else(by_role).filter(|node| *node != self.cluster.node)
+    }
+
+    /// Whether this node's follower evaluates a write of a transaction. A statement that waits for its lock goes to the primary.
+    #[inline]
+    fn runs_on_copy(&self, cx: &OperationContext, shard_ref: &ShardRef, operation: &Operation) -> bool {
+        matches!(operation, Operation::Write(_))
+            && cx.at.writes().is_some_and(|writes| writes.locking() == Some(Locking::NoWait))
+            && self.cluster.catalog.version().has(Feature::WritesOnCopies)
+            && self.cluster.own_copies.has_snapshot(cx, shard_ref)
     }
 
     /// Executes operations on another node in one call.
@@ -260,7 +277,13 @@ impl ShardClient {
     ) -> RemoteOperation {
         let revision = shard_ref.revision();
         let written = cx.at.writes().map(|writes| needed::written(writes, shard_ref, &operation));
-        RemoteOperation { revision, written, ..self.remote_operation(cx, shard_ref.shard, operation) }
+        let takes_vouch = self.takes_vouch(cx, shard_ref.shard, &operation).then_some(());
+        RemoteOperation {
+            revision,
+            written,
+            takes_vouch,
+            ..self.remote_operation(cx, shard_ref.shard, operation)
+        }
     }
 
     /// The same for an operation that the collection's revision does not matter to.
@@ -287,6 +310,7 @@ impl ShardClient {
             written: None,
             lock_wait_us: cx.offload.lock_wait_us(),
             cutoff: cx.reads.cutoff.time(),
+            takes_vouch: None,
         }
     }
 
@@ -324,7 +348,7 @@ impl ShardClient {
     ) -> Result<OperationReply, PeerFailure> {
         let shard = request.shard;
         match self.call(cx, node, here, PeerRequest::Operation(Box::new(request))).await? {
-            PeerReply::Operation(executed) => self.noted(cx, shard, *executed),
+            PeerReply::Operation(executed) => self.accept(cx, (node, shard), *executed).await,
             other => Err(unexpected_reply(node, &other)),
         }
     }
@@ -337,13 +361,16 @@ impl ShardClient {
         shard_ref: &ShardRef,
         write: Operation,
     ) -> Result<OperationReply> {
-        let request = PeerRequest::Queued(Box::new(self.routed_operation(cx, shard_ref, write)));
-        let answer =
-            match self.call(cx, node, self.cluster.host.shard(shard_ref.shard).as_ref(), request).await {
-                Ok(PeerReply::Operation(executed)) => self.noted(cx, shard_ref.shard, *executed),
-                Ok(other) => Err(unexpected_reply(node, &other)),
-                Err(failure) => Err(failure),
-            };
+        let write = RemoteOperation { takes_vouch: None, ..self.routed_operation(cx, shard_ref, write) };
+        let request = PeerRequest::Queued(Box::new(write));
+        let answer = match self
+            .call(cx, node, self.cluster.host.shard(shard_ref.shard).as_ref(), request)
+            .await
+        {
+            Ok(PeerReply::Operation(executed)) => self.accept(cx, (node, shard_ref.shard), *executed).await,
+            Ok(other) => Err(unexpected_reply(node, &other)),
+            Err(failure) => Err(failure),
+        };
         answer.inspect_err(|failure| self.note_failure(shard_ref.shard, node, failure)).map_err(unanswered)
     }
 
@@ -358,10 +385,14 @@ impl ShardClient {
         let shards: Vec<ShardId> = requests.iter().map(|request| request.shard).collect();
         let failure = match self.call(cx, node, here, PeerRequest::Operations(requests)).await {
             Ok(PeerReply::Operations(answers)) if answers.len() == shards.len() => {
-                let note = |(shard, answer): (&ShardId, Result<Executed, PeerFailure>)| {
-                    answer.and_then(|executed| self.noted(cx, *shard, executed))
-                };
-                return shards.iter().zip(answers).map(note).collect();
+                let mut replies = Vec::with_capacity(answers.len());
+                for (shard, answer) in shards.into_iter().zip(answers) {
+                    replies.push(match answer {
+                        Ok(executed) => self.accept(cx, (node, shard), executed).await,
+                        Err(failure) => Err(failure),
+                    });
+                }
+                return replies;
             }
             Ok(other) => unexpected_reply(node, &other),
             Err(failure) => failure,
@@ -400,13 +431,18 @@ impl ShardClient {
         answer
     }
 
-    /// Returns the reply, and remembers the index that the replica had applied.
-    fn noted(
+    /// Returns the reply once it counts, and remembers the index that the replica had applied.
+    async fn accept(
         &self,
         cx: &OperationContext,
-        shard: ShardId,
-        executed: Executed,
+        (node, shard): (NodeId, ShardId),
+        mut executed: Executed,
     ) -> Result<OperationReply, PeerFailure> {
+        if let Some(vouch) = executed.vouch {
+            Box::pin(self.confirm(cx, (node, shard), vouch)).await?;
+            executed.applied = executed.applied.max(vouch.entry.index);
+        }
+        executed.committed.inspect(|entry| self.cluster.own_copies.learn_commit(shard, *entry));
         self.note_seen(shard, executed.applied);
         let others = match &executed.reply {
             OperationReply::Scan(reply) => reply.others_applied.as_deref().unwrap_or_default(),

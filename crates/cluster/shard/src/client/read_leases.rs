@@ -24,12 +24,25 @@ use crate::executor::drive::DOCUMENTS_MIN;
 const READS_MIN: u64 = 3;
 /// So many simple reads count as one. Each takes one call at most.
 const SIMPLE_READS_PER_READ: u64 = 8;
+/// Fewer simple reads count as one if their round trips add up to this time, because clients wait for these.
+const ROUND_TRIPS_PER_READ: Duration = Duration::from_millis(2);
 /// The holder of a lease gets one more message for each entry. A read without a lease costs about as much as this many of them.
 const ENTRIES_PER_READ: u64 = 4;
 /// A shard may have so many more entries than its share by chance.
 const ENTRIES_SLACK: u64 = 8;
 /// How long an export waits for leases. The primaries then send the documents of the other shards.
 const EXPORT_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// A read that leases would serve.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LeasedRead {
+    /// It takes a call for each node.
+    OfManyShards,
+    /// It takes one call at most.
+    OfOneShard,
+    /// It loads the segments of all shards that it reads.
+    Search,
+}
 
 /// The recent reads of each collection that leases would serve.
 #[derive(Default)]
@@ -38,6 +51,8 @@ pub(super) struct LeaseDemand(Mutex<BTreeMap<CollectionId, RecentReads>>);
 #[derive(Default)]
 struct RecentReads {
     count: u64,
+    /// The entries that leases may cost for them.
+    entries: u64,
     /// Simple reads that are not in `count` yet.
     simple: u64,
     since: MonoTime,
@@ -45,30 +60,33 @@ struct RecentReads {
 }
 
 impl LeaseDemand {
-    /// Counts a read. If it is time for a request, returns the number of reads since the last one.
+    /// Counts a read, or a simple one if that many count as one. If it is time for a request, returns the entries that they are worth.
     /// Simple reads count only while the cache has room: without leases, each node caches only the shards that it leads.
     fn count(
         &self,
         collection: CollectionId,
         now: MonoTime,
-        is_simple: bool,
+        simple_per_read: Option<u64>,
         has_spare_cache: impl FnOnce() -> bool,
     ) -> Option<u64> {
         let mut collections = self.0.lock();
         let reads = collections.entry(collection).or_default();
         if now.since(reads.since) > READ_LEASE_MAX {
-            (reads.count, reads.since) = (0, now);
+            (reads.count, reads.entries, reads.since) = (0, 0, now);
         }
-        if is_simple {
-            reads.simple = (reads.simple + 1) % SIMPLE_READS_PER_READ;
+        if let Some(per_read) = simple_per_read {
+            reads.simple = (reads.simple + 1) % per_read;
             if reads.simple > 0 || !has_spare_cache() {
                 return None;
             }
         }
         reads.count += 1;
+        // A lease of a third node also costs each write the round trip that it saves a read.
+        reads.entries += simple_per_read.map_or(ENTRIES_PER_READ, |per_read| per_read.min(ENTRIES_PER_READ));
         (reads.count >= READS_MIN && now >= reads.next_request).then(|| {
-            let next = RecentReads { count: 0, simple: 0, since: now, next_request: now + READ_LEASE_MAX };
-            std::mem::replace(reads, next).count
+            let next =
+                RecentReads { since: now, next_request: now + READ_LEASE_MAX, ..RecentReads::default() };
+            std::mem::replace(reads, next).entries
         })
     }
 
@@ -90,13 +108,19 @@ impl LeaseDemand {
 
 impl ShardClient {
     /// Counts a read that leases of a collection's shards would have served, and asks for them if such reads are frequent.
-    pub fn want_leases(&self, record: &Arc<CollectionRecord>, is_simple: bool) {
-        let Cluster { clock, host, spawner, .. } = &*self.cluster;
-        if let Some(reads) =
-            self.lease_demand.count(record.id, clock.monotonic(), is_simple, || host.has_spare_cache())
+    pub fn want_leases(&self, record: &Arc<CollectionRecord>, read: LeasedRead) {
+        let Cluster { clock, host, spawner, peers, .. } = &*self.cluster;
+        let by_distance = || ROUND_TRIPS_PER_READ.as_micros() / peers.longest_round_trip().as_micros().max(1);
+        let simple_per_read = match read {
+            LeasedRead::OfManyShards => None,
+            LeasedRead::OfOneShard => Some((by_distance() as u64).clamp(1, SIMPLE_READS_PER_READ)),
+            LeasedRead::Search => Some(SIMPLE_READS_PER_READ),
+        };
+        if let Some(entries) =
+            self.lease_demand.count(record.id, clock.monotonic(), simple_per_read, || host.has_spare_cache())
         {
             let (cluster, demand) = (Arc::clone(&self.cluster), Arc::clone(&self.lease_demand));
-            spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(record), reads)));
+            spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(record), entries)));
         }
     }
 
@@ -114,8 +138,13 @@ impl ShardClient {
         let lease = async {
             let is_large = estimated_documents(cluster, record).await >= Some(DOCUMENTS_MIN);
             if is_large && self.lease_demand.admits_request(record.id, cluster.clock.monotonic()) {
-                renew(Arc::clone(cluster), Arc::clone(&self.lease_demand), Arc::clone(record), READS_MIN)
-                    .await;
+                renew(
+                    Arc::clone(cluster),
+                    Arc::clone(&self.lease_demand),
+                    Arc::clone(record),
+                    READS_MIN * ENTRIES_PER_READ,
+                )
+                .await;
             }
         };
         let _ = tokio::time::timeout(EXPORT_WAIT_MAX, lease).await;
@@ -138,7 +167,7 @@ async fn estimated_documents(cluster: &Cluster, record: &CollectionRecord) -> Op
 }
 
 /// Asks for leases of all shards of a collection that this node follows, with one call for each node.
-async fn renew(cluster: Arc<Cluster>, demand: Arc<LeaseDemand>, record: Arc<CollectionRecord>, reads: u64) {
+async fn renew(cluster: Arc<Cluster>, demand: Arc<LeaseDemand>, record: Arc<CollectionRecord>, entries: u64) {
     let mut by_leader = BTreeMap::<NodeId, Vec<ShardHandle>>::new();
     for replica in record.shard_map.shards.iter().filter_map(|placement| cluster.host.shard(placement.shard))
     {
@@ -147,7 +176,7 @@ async fn renew(cluster: Arc<Cluster>, demand: Arc<LeaseDemand>, record: Arc<Coll
         }
     }
     let shards = by_leader.values().map(Vec::len).sum::<usize>().max(1) as u64;
-    let (entries_max, asked) = (ENTRIES_SLACK + reads * ENTRIES_PER_READ / shards, cluster.clock.monotonic());
+    let (entries_max, asked) = (ENTRIES_SLACK + entries / shards, cluster.clock.monotonic());
     let requests =
         by_leader.into_iter().map(|(node, replicas)| request(&cluster, node, replicas, entries_max));
     let shortest = join_all(requests).await.into_iter().flatten().min();
@@ -180,13 +209,16 @@ mod tests {
 
     #[test]
     fn only_frequent_reads_ask_for_leases() {
-        let requests = |every_ms, is_simple, has_spare_cache| {
+        let requests = |every_ms, simple_per_read, has_spare_cache| {
             let demand = LeaseDemand::default();
             let times = (1_000..2_000).step_by(every_ms).map(|ms| MonoTime(Duration::from_millis(ms)));
-            times.filter_map(|now| demand.count(CollectionId(1), now, is_simple, || has_spare_cache)).count()
+            times
+                .filter_map(|now| demand.count(CollectionId(1), now, simple_per_read, || has_spare_cache))
+                .count()
         };
-        assert_eq!([150, 1].map(|every_ms| requests(every_ms, false, false)), [0, 5]);
-        assert_eq!([20, 1].map(|every_ms| requests(every_ms, true, true)), [0, 5]);
-        assert_eq!(requests(1, true, false), 0);
+        assert_eq!([150, 1].map(|every_ms| requests(every_ms, None, false)), [0, 5]);
+        assert_eq!([20, 1].map(|every_ms| requests(every_ms, Some(8), true)), [0, 5]);
+        assert_eq!([150, 20].map(|every_ms| requests(every_ms, Some(1), true)), [0, 5], "on a slow network");
+        assert_eq!(requests(1, Some(1), false), 0);
     }
 }

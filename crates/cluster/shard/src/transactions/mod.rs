@@ -1,9 +1,13 @@
 //! This node's part in work that spans shards: transactions, and the keys of global unique indexes.
 //!
-//! A statement of a transaction is evaluated on its snapshot (`statements`), and locks its documents (`open`). A large transaction
-//! stages its changes (`areas`). New unique keys are looked up in the other shards that may have them (`unique`).
+//! A statement of a transaction is evaluated on its snapshot (`statements`), and locks its documents (`locking`, `open`), unless they are `contended`.
+//! The commit checks them (`ending`). A large transaction stages its changes (`areas`).
+//! New unique keys are looked up in the other shards that may have them (`unique`).
 
 mod areas;
+pub mod contended;
+mod ending;
+mod locking;
 pub mod open;
 pub mod statements;
 mod unique;
@@ -23,6 +27,8 @@ pub struct Participant {
     views: Arc<Views>,
     directory: Arc<Directory>,
     pub(crate) open: Arc<open::OpenTransactions>,
+    /// The documents whose increments are counters.
+    pub contended: contended::Contended,
 }
 
 impl Participant {
@@ -38,6 +44,7 @@ impl Participant {
             views: Arc::clone(views),
             directory: Arc::clone(directory),
             open: open::OpenTransactions::new(cluster),
+            contended: contended::Contended::default(),
         }
     }
 }

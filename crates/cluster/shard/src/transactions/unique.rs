@@ -10,22 +10,23 @@ use std::time::Duration;
 
 use base::{Code, Error, Result};
 use bytes::Bytes;
-use cluster::context::read_time::ReadAt;
+use catalog::CollectionRecord;
+use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::context::transaction::WriteBuffer;
+use cluster::own_copies::SEARCHED_COPIES_MAX;
 use cluster::peer::{Intent, Operation, OperationReply};
-use cluster::resolve::ShardRef;
+use cluster::resolve::{ShardRef, mapped_shards};
 use cluster::retry::is_stale;
 use cluster::{OperationContext, ShardHandle};
 use futures::FutureExt;
 use query::Failure;
 use query::evaluate::{
-    KeyCheck, ReservationAge, ReservedCommand, ShardCommand, ShardReply, conflict, evaluate_apart,
+    KeyCheck, ReservationAge, ReservedCommand, ShardCommand, ShardReply, Undecided, conflict, evaluate_apart,
 };
 use replica::bugs::Bug;
 
 use super::Participant;
-use crate::views::open::gone;
-use crate::views::undecided::{DECISION_WAIT, Footprint};
+use crate::views::undecided::{DECISION_WAIT, Footprint, Snapshot};
 
 /// The first and the longest pause before a command asks again for a key that another write is about to add or remove.
 const BUSY_PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -39,7 +40,7 @@ impl Participant {
         shard: &ShardHandle,
         command: ShardCommand,
     ) -> Result<ShardReply> {
-        match shard.write(command).await? {
+        match crate::vouches::write(cx, shard.counted(), command).await? {
             ShardReply::Reserved(reserved) => self.write_reserved(cx, shard, reserved).boxed().await,
             reply => Ok(reply),
         }
@@ -69,7 +70,7 @@ impl Participant {
                     command
                 }
             };
-            match shard.write_internal(command).await? {
+            match crate::vouches::write(cx, shard, command).await? {
                 ShardReply::Reserved(again) => reserved = again,
                 reply => return Ok(reply),
             }
@@ -137,8 +138,13 @@ impl Participant {
             empty.add_new(record.id);
             at = ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(empty)))));
         }
+        let copies = self.on_own_copies(cx, &at, record);
+        let (is_here, at) = (copies.is_some(), copies.unwrap_or(at));
         let cx = OperationContext { at, reads: Default::default(), ..cx.clone() };
         let mut asked = match new {
+            None if is_here => {
+                (0..record.shard_map.shards.len()).map(|position| (position, keys.clone())).collect()
+            }
             None => self.keys_by_location(&cx, &ShardRef::of_placement(record, placement), &keys).await?,
             Some(_) => BTreeMap::new(),
         };
@@ -154,10 +160,11 @@ impl Participant {
             let (removed, staged) =
                 there.map(|there| (there.removed.clone(), there.staged.clone())).unwrap_or_default();
             if shard_ref.shard != shard.shard() {
-                checks.push((
-                    shard_ref,
-                    Operation::CheckKeys(KeyCheck { age, keys, removed, staged, is_registered }),
-                ));
+                let check = KeyCheck { age, keys, removed, staged, is_registered };
+                match is_here {
+                    true => taken.extend(self.check_keys_here(&cx, &shard_ref, check).boxed().await?),
+                    false => checks.push((shard_ref, Operation::CheckKeys(check))),
+                }
             }
         }
         if checks.is_empty() {
@@ -171,6 +178,25 @@ impl Participant {
             }
         }
         Ok(taken)
+    }
+
+    /// The time at which this node's copies can check the keys of a transaction's statement, if they have the snapshot of all shards.
+    fn on_own_copies(
+        &self,
+        cx: &OperationContext,
+        at: &ReadAt,
+        record: &Arc<CollectionRecord>,
+    ) -> Option<ReadAt> {
+        let (snapshot, writes) = at.chosen().zip(cx.at.writes())?;
+        let is_here = |shard_ref: &ShardRef| {
+            writes.may_use_copy(record.id, shard_ref.shard)
+                && (self.cluster.replicas.leads(shard_ref)
+                    || self.cluster.own_copies.has_snapshot(cx, shard_ref))
+        };
+        let are_here =
+            record.shard_map.shards.len() <= SEARCHED_COPIES_MAX && mapped_shards(record).iter().all(is_here);
+        are_here
+            .then(|| ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(writes.without_changes()))))))
     }
 
     /// Registers the new keys of a shard, or looks them up for a snapshot. Returns those that each position of the shard map may have.
@@ -201,8 +227,8 @@ impl Participant {
         &self,
         cx: &OperationContext,
         shard_ref: &ShardRef,
-        mut check: KeyCheck,
-    ) -> Result<OperationReply> {
+        check: KeyCheck,
+    ) -> Result<Vec<Bytes>> {
         let reply = match cx.at.chosen() {
             None => {
                 // It does not count as load, which a split would not reduce.
@@ -212,25 +238,41 @@ impl Participant {
                     .write_internal(ShardCommand::CheckKeys(Arc::new(check)))
                     .await?
             }
-            Some(_) => {
-                let (mut view, state) = self
-                    .views
-                    .view(cx, shard_ref, Footprint::Everything)
-                    .await?
-                    .ok_or_else(|| gone(shard_ref))?;
-                if let Some(layer) = check.staged.take() {
-                    view = self.views.with_staged(cx, shard_ref, view, &layer).await?;
+            // Few prepared transactions have one of the keys.
+            Some(at) => match self.check_keys_at(cx, shard_ref, at, Footprint::OWN, check.clone()).await {
+                Err(error) if error.code == Code::LOCK_BUSY => {
+                    self.check_keys_at(cx, shard_ref, at, Footprint::Everything, check).boxed().await?
                 }
-                let (context, command) =
-                    (self.context_apart(shard_ref.shard, None), ShardCommand::CheckKeys(Arc::new(check)));
-                let evaluated = evaluate_apart(&context, &view, &state, None, &command);
-                self.cluster.replicas.step(shard_ref.shard, evaluated.map_err(Failure::from))?.1?
-            }
+                checked => checked?,
+            },
         };
         match reply {
-            ShardReply::Taken(taken) => Ok(OperationReply::Taken(taken)),
+            ShardReply::Taken(taken) => Ok(taken),
             other => unreachable!("a shard replied to a check of keys with {other:?}"),
         }
+    }
+
+    /// Fails with `LockBusy` (46) if the answer depends on a prepared transaction beyond the footprint.
+    async fn check_keys_at(
+        &self,
+        cx: &OperationContext,
+        shard_ref: &ShardRef,
+        at: &ReadTime,
+        footprint: Footprint<'_>,
+        mut check: KeyCheck,
+    ) -> Result<ShardReply> {
+        let Snapshot { mut view, state, undecided } =
+            self.views.snapshot(cx, shard_ref, at, footprint).await?;
+        if let Some(layer) = check.staged.take() {
+            view = self.views.with_staged(cx, shard_ref, view, &layer).await?;
+        }
+        let (context, command) =
+            (self.context_apart(shard_ref.shard, None), ShardCommand::CheckKeys(Arc::new(check)));
+        let changes_of =
+            &|prepared: &_| self.views.prepared_changes(shard_ref.shard, view.as_ref(), prepared);
+        let undecided = undecided.as_deref().map(|state| Undecided { state, changes_of });
+        let evaluated = evaluate_apart(&context, &view, &state, undecided, &command);
+        self.cluster.replicas.step(shard_ref.shard, evaluated.map_err(Failure::from))?.1
     }
 }
 

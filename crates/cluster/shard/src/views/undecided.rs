@@ -6,7 +6,7 @@
 //!
 //! Always holds: a view that lacks a prepared transaction is used only for the [`Footprint`] with which it was opened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ use crate::target;
 pub(crate) const DECISION_WAIT: Duration = Duration::from_secs(30);
 /// The same for a large transaction, whose other shards may still verify their parts.
 const LARGE_DECISION_WAIT: Duration = Duration::from_secs(10 * 60);
+/// The same for a transaction on its router's copy, which then goes to the primary.
+const COPY_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How often the operation's deadline is checked meanwhile.
 const DECISION_CHECK: Duration = Duration::from_millis(50);
 /// With more prepared documents or bytes than these, reads share their decoded form only for this long, and test them on the query threads.
@@ -103,10 +105,20 @@ impl PreparedInView<'_> {
     fn overlaps(&self, other: &Changes) -> std::result::Result<bool, Failure> {
         match &self.pending {
             Pending::Documents(changes) if changes.len() < other.len() => {
-                Ok(changes.iter().any(|change| other.contains_key(&change.key)))
+                Ok(changes.iter().any(|change| change.is_written() && other.contains_key(&change.key)))
             }
             _ => self.writes_any(other.keys()),
         }
+    }
+
+    /// Whether it has only read this document, and keeps writers away from it.
+    fn has_read(&self, key: &Bytes) -> bool {
+        matches!(&self.pending, Pending::Documents(changes) if change_of(changes, key).is_some_and(|own| !own.is_written()))
+    }
+
+    /// Whether it has only read the shard.
+    fn writes_nothing(&self) -> bool {
+        matches!(&self.pending, Pending::Documents(changes) if !changes.iter().any(DocumentChange::is_written))
     }
 
     /// Whether it writes one of these keys, as a document.
@@ -114,7 +126,9 @@ impl PreparedInView<'_> {
         for key in keys {
             let is_written = match &self.pending {
                 _ if key.first() != Some(&TAG_DOCUMENT) => false,
-                Pending::Documents(changes) => changes.binary_search_by(|change| change.key.cmp(key)).is_ok(),
+                Pending::Documents(changes) => {
+                    change_of(changes, key).is_some_and(DocumentChange::is_written)
+                }
                 Pending::Staged(layer) => layer.get(&self.read.0, key)?.is_some(),
             };
             if is_written {
@@ -216,7 +230,7 @@ impl Views {
         }
         let parsed;
         let (keys, requests): (&[Bytes], &[ReadRequest]) = match footprint {
-            Footprint::Everything => return Ok(all.clone()),
+            Footprint::Everything => (&[], &[]),
             Footprint::Documents(keys) => (keys, &[]),
             Footprint::Read(request) => (&[], std::slice::from_ref(request)),
             Footprint::Reads(parse) => {
@@ -227,7 +241,8 @@ impl Views {
         // The index entries that a transaction has changed fit only the versions that it has replaced.
         let own = cx.at.writes().and_then(|writes| writes.changes_of(shard_ref.shard)).unwrap_or_default();
         let mut met = Vec::new();
-        if keys.is_empty() && requests.is_empty() && own.is_empty() {
+        let is_all = matches!(footprint, Footprint::Everything);
+        if !is_all && keys.is_empty() && requests.is_empty() && own.is_empty() {
             return Ok(met);
         }
         for prepared in all {
@@ -237,9 +252,12 @@ impl Views {
                 prepared,
                 pending: self.pending(shard_ref.shard, read, prepared)?,
             };
-            let mut is_met =
-                self.cluster.replicas.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
-                    || self.cluster.replicas.step(shard_ref.shard, undecided.overlaps(&own))?;
+            if undecided.writes_nothing() {
+                continue;
+            }
+            let mut is_met = is_all
+                || self.cluster.replicas.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
+                || self.cluster.replicas.step(shard_ref.shard, undecided.overlaps(&own))?;
             if let (Pending::Documents(changes), [_, _, ..]) = (&undecided.pending, requests) {
                 is_met |= changes.len().saturating_mul(requests.len()) > TESTS_MAX;
             }
@@ -251,8 +269,8 @@ impl Views {
         Ok(met)
     }
 
-    /// The transactions of a view that were prepared after a time, and write one of these documents.
-    pub(crate) fn later_writers(
+    /// The transactions of a view that were prepared after a time, and write one of these documents, or those that have read one.
+    pub(crate) fn blocking_transactions(
         &self,
         shard_ref: &ShardRef,
         read: &ReadView<ShardState>,
@@ -260,21 +278,39 @@ impl Views {
         keys: &[Bytes],
     ) -> Result<Vec<Prepared>> {
         let mut writers = Vec::new();
-        for prepared in read.1.prepared.iter().filter(|prepared| prepared.time > time) {
+        for prepared in &read.1.prepared {
             let undecided = PreparedInView {
                 shard_ref,
                 read,
                 prepared,
                 pending: self.pending(shard_ref.shard, read, prepared)?,
             };
-            writers.extend(
-                self.cluster
-                    .replicas
-                    .step(shard_ref.shard, undecided.writes_any(keys.iter()))?
-                    .then_some(*prepared),
-            );
+            let is_in_the_way = keys.iter().any(|key| undecided.has_read(key))
+                || prepared.time > time
+                    && self.cluster.replicas.step(shard_ref.shard, undecided.writes_any(keys.iter()))?;
+            writers.extend(is_in_the_way.then_some(*prepared));
         }
         Ok(writers)
+    }
+
+    /// Those of some documents that prepared transactions have only read.
+    pub(crate) async fn read_by_prepared(
+        &self,
+        shard_ref: &ShardRef,
+        keys: &[Bytes],
+    ) -> Result<BTreeSet<Bytes>> {
+        let (read, mut found) =
+            (&self.cluster.replicas.shard_of(shard_ref)?.read_internal().await?, BTreeSet::new());
+        for prepared in &read.1.prepared {
+            let undecided = PreparedInView {
+                shard_ref,
+                read,
+                prepared,
+                pending: self.pending(shard_ref.shard, read, prepared)?,
+            };
+            found.extend(keys.iter().filter(|key| undecided.has_read(key)).cloned());
+        }
+        Ok(found)
     }
 
     fn pending<'a>(
@@ -356,7 +392,9 @@ impl Views {
         }
         let context = request.context.clone();
         context.steps.set_limit(cx.offload.steps_allowed());
-        for DocumentChange { key, version, document: new, .. } in changes {
+        for DocumentChange { key, version, document: new, .. } in
+            changes.iter().filter(|change| change.is_written())
+        {
             let stored = || view.get(key)?.map(|value| decode_document(key, &value)).transpose();
             let old = match version.is_some() && !self.cluster.host.has_bug(Bug::OldVersionNotMet) {
                 true => self
@@ -487,6 +525,32 @@ impl Views {
         Ok(())
     }
 
+    /// The same on a follower, which asks its primary for news of commits. Fails as stale when it has waited for too long since it `began`.
+    async fn follow_primary(
+        &self,
+        cx: &OperationContext,
+        replica: &ShardHandle,
+        next: LogIndex,
+        began: MonoTime,
+    ) -> Result<()> {
+        let now = self.cluster.clock.monotonic();
+        cx.check(now)?;
+        let waited = now.since(began);
+        let primary = replica.leader_node().filter(|_| waited < COPY_WAIT_MAX && !replica.is_stopped());
+        let primary = primary.ok_or_else(|| needs_primary(cx))?;
+        let ask = async {
+            // Its heartbeat follows its answer.
+            let _ = self.cluster.replicas.ask_index(primary, replica.shard(), cx).await;
+            tokio::time::sleep(Duration::from_millis(1) + waited / 4).await;
+        };
+        tokio::select! {
+            biased;
+            () = replica.applied(next) => {}
+            _ = tokio::time::timeout(COPY_WAIT_MAX, ask) => {}
+        }
+        Ok(())
+    }
+
     /// When a transaction was committed that the shard has prepared. `None` if it was aborted.
     async fn await_outcome(
         &self,
@@ -495,7 +559,12 @@ impl Views {
         at: &ReadTime,
         prepared: &Prepared,
     ) -> Result<Option<Timestamp>> {
-        let until = self.cluster.clock.monotonic() + decision_wait(&replica.state(), &[*prepared]);
+        let began = self.cluster.clock.monotonic();
+        let until = began + decision_wait(&replica.state(), &[*prepared]);
+        let is_on_copy = || {
+            at.writes.iter().any(|writes| writes.owner().is_some() && !writes.is_received())
+                && !self.cluster.replicas.is_leader(replica)
+        };
         loop {
             let next = replica.applied_index().next();
             let (view, _) = replica.read_behind().await?;
@@ -503,6 +572,9 @@ impl Views {
                 replica.shard(),
                 PreparedRecord::read(&view, prepared.since, prepared.id).map_err(Failure::from),
             )? {
+                Some(PreparedRecord::Waiting(..)) if is_on_copy() => {
+                    self.follow_primary(cx, replica, next, began).await?
+                }
                 Some(PreparedRecord::Waiting(..)) => self.await_entry(cx, replica, next, until).await?,
                 Some(_) if self.cluster.host.has_bug(Bug::ResolvedTakenForAborted) => return Ok(None),
                 Some(PreparedRecord::Resolved { committed, .. }) => return Ok(committed),
@@ -513,6 +585,16 @@ impl Views {
             }
         }
     }
+}
+
+/// Gives up this node's copies for the rest of a transaction. The error lets the router repeat the statement.
+pub(crate) fn needs_primary(cx: &OperationContext) -> Error {
+    cx.at.writes().inspect(|writes| writes.prefer_primaries());
+    Error::new(Code::NOT_WRITABLE_PRIMARY, "this statement needs the primary of its shard")
+}
+
+fn change_of<'c>(sorted: &'c [DocumentChange], key: &Bytes) -> Option<&'c DocumentChange> {
+    sorted.get(sorted.binary_search_by(|change| change.key.cmp(key)).ok()?)
 }
 
 fn undecided_too_long(replica: &ShardHandle) -> Error {

@@ -2,7 +2,7 @@
 //!
 //! A write that loses its document to another one opens a *write queue*, which similar writes join for a while. In one shard, a member
 //! searches for as many documents as the write queue has members, and the owner loop takes the first that still matches. With several shards,
-//! members are serialized (`coordinator::writes::queued`).
+//! one node lets the members claim different documents (`coordinator::writes::queued`).
 //!
 //! Always holds: a write queue only saves work. A write is correct in any write queue, and in none.
 

@@ -1,7 +1,8 @@
 //! Plain writes to a shard in which open transactions have locked documents (`open_transactions`).
 //!
 //! A request is executed up to its first locked document, and then waits for that one. Always holds: it is in one queue at a time. So
-//! it never keeps a transaction waiting while it waits itself, and needs no moment at which all of its documents are free.
+//! it never keeps a transaction waiting while it waits itself, and needs no moment at which all of its documents are free. Only while it waits for
+//! prepared readers, which wait for no lock, does it keep its places in the queues of the documents that they have read.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ use super::Writer;
 use super::statements::{PutOff, WriteContext};
 use crate::target::{candidates, candidates_mut};
 use crate::transactions::open::waits::LockWait;
-use crate::transactions::open::{Writing, breaks_locks};
+use crate::transactions::open::{Queued, Writing, breaks_locks};
 
 /// A locked document of a request.
 pub(crate) struct Locked {
@@ -98,6 +99,22 @@ impl Writer {
             request.breaks_locks = breaks_locks(context.cx);
         }
         self.write_past_prepared(context, shard, &request).await
+    }
+
+    /// Takes a place in the queue of each document of a statement that prepared transactions have read. So no further reader locks it.
+    pub(crate) async fn queue_behind_readers(
+        &self,
+        context: &WriteContext<'_>,
+        statement: &Statement,
+    ) -> Result<Vec<Queued<'_>>> {
+        let (Some(shard_ref), inserted) = (context.shard_ref, inserted_key(statement)) else {
+            return Ok(Vec::new());
+        };
+        let read = self
+            .views
+            .read_by_prepared(shard_ref, candidates(statement).unwrap_or(inserted.as_slice()))
+            .await?;
+        Ok(read.into_iter().map(|key| self.participant.open.reserve_turn(shard_ref.shard, key)).collect())
     }
 
     /// The router may report a commit before this shard has written it. The write must not lose its turn over that.

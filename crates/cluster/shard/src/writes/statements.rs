@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use base::limits::{ENTRY_BYTES_MAX, MULTI_WRITE_BATCH};
 use base::{Code, Error, Namespace, Reservation, Result};
 use catalog::IndexState;
-use cluster::command::{Found, WriteCommand, WriteReply, WriteStatement};
+use cluster::command::{Found, UpdateStatement, WriteCommand, WriteReply, WriteStatement};
 use cluster::placement_key::home_hashes;
 use cluster::resolve::ShardRef;
 use cluster::retry::{ends_command, is_refusal};
@@ -65,6 +65,8 @@ pub struct WriteContext<'a> {
     pub(crate) followed: Option<Arc<BTreeMap<i32, bool>>>,
     /// See `UpdateStatement::failed_move`.
     pub(crate) failed_move: Option<Code>,
+    /// The statement of an `update` that has only one.
+    pub(crate) update: Option<&'a UpdateStatement>,
     /// The memory of the keys of the documents that a statement has found.
     pub(crate) key_memory: Reservation,
 }
@@ -124,6 +126,7 @@ impl<'a> WriteContext<'a> {
                 [WriteStatement::Update(only)] => only.failed_move.map(Code),
                 _ => None,
             },
+            update: None,
             key_memory: cluster.memory.reservation(),
         }
     }
@@ -165,7 +168,10 @@ impl Writer {
             .map(|(at, own)| (command.statement_id(at), own.may_insert()))
             .collect();
         let followed = (!followed.is_empty()).then(|| Arc::new(followed));
-        let context = WriteContext { ordered, counts: command.counts, found, placed, followed, ..context };
+        let update =
+            if let [WriteStatement::Update(only)] = &command.statements[..] { Some(&**only) } else { None };
+        let context =
+            WriteContext { ordered, counts: command.counts, found, placed, followed, update, ..context };
         let shares_searches = command.statements.len() > 1 && found.is_none() && cx.at.writes().is_none();
         let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
             let ids = (index, command.statement_id(index));
@@ -390,6 +396,7 @@ impl Writer {
         context: &WriteContext<'_>,
         statements: &Arc<[Statement]>,
     ) -> Result<Vec<StatementResult>> {
+        let mut turns = Vec::new();
         loop {
             let mut results = self.send(context, statements).await?;
             let Some(put_off) = results.last().and_then(PutOff::of) else { return Ok(results) };
@@ -399,7 +406,14 @@ impl Writer {
             }
             match put_off {
                 PutOff::Full => context.cx.check(self.cluster.clock.monotonic())?,
-                PutOff::Locked => self.await_locks_of(context).await?,
+                PutOff::Locked => {
+                    if let Some(first) = statements.first().filter(|_| turns.is_empty()) {
+                        turns = self.queue_behind_readers(context, first).boxed().await?;
+                    }
+                    self.await_locks_of(context).await?;
+                    // A transaction that has queued meanwhile waits for this place, and the write would wait for that transaction.
+                    turns.retain(|turn| !turn.is_locked());
+                }
                 PutOff::TooManySteps => {
                     let first = statements.first().expect("one statement was put off").clone();
                     return Ok(vec![self.send_prepared(context, first).boxed().await?]);
@@ -645,7 +659,7 @@ impl Writer {
         let written = match (self.cluster.replicas.shard_of(shard_ref), context.cx.at.writes()) {
             (_, Some(writes)) => self
                 .participant
-                .write_apart(context.cx, shard_ref, request, writes)
+                .write_apart(context.cx, shard_ref, request, (writes, context.update))
                 .boxed()
                 .await
                 .map(ShardReply::Write),
@@ -653,12 +667,16 @@ impl Writer {
                 Ok(()) if self.first_locked(context.cx, shard_ref.shard, &request, 0).is_some() => {
                     self.write_after_locks(context, &shard, request).boxed().await
                 }
-                Ok(()) => match shard.write(ShardCommand::Write(request)).await {
-                    Ok(ShardReply::Reserved(reserved)) => {
-                        self.participant.write_reserved(context.cx, &shard, reserved).boxed().await
+                Ok(()) => {
+                    match crate::vouches::write(context.cx, shard.counted(), ShardCommand::Write(request))
+                        .await
+                    {
+                        Ok(ShardReply::Reserved(reserved)) => {
+                            self.participant.write_reserved(context.cx, &shard, reserved).boxed().await
+                        }
+                        written => written,
                     }
-                    written => written,
-                },
+                }
                 Err(error) => Err(error),
             },
             (Err(error), None) => Err(error),

@@ -11,7 +11,7 @@ use catalog::balance::{self, Action, Observed};
 
 use super::{Stored, ms, namespace, observed};
 
-/// What `NAME=VALUE` sets. The costs are for a gigabyte on disk, from "A move" in `docs/reference/PERFORMANCE.md`.
+/// What `NAME=VALUE` sets. The costs are for a gigabyte on disk, from "A move" in `docs/reference/CAPACITY.md`.
 const DEFAULTS: [(&str, f64); 12] = [
     ("nodes", 100.0),
     ("more-nodes", 50.0),

@@ -15,20 +15,19 @@ use super::locks::busy;
 use super::maintain::Maintainer;
 use super::scratch::Scratch;
 use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, split};
-use crate::encoding::{self, Count};
+use crate::encoding;
 use crate::index::Checkpoint;
 use crate::series::source_index;
-use crate::staged::Area;
 use crate::state::{Layout, ShardIndex, ShardState};
 
 pub(super) fn change(
     state: &ShardState,
-    count: Count,
+    derived: &Derived<'_>,
     reader: &dyn Reader,
     change: &ConfigChange,
 ) -> Result<Evaluation, Fault> {
     let (mut new, mut batch) = (state.clone(), KvBatch::default());
-    if let Err(error) = apply(&mut new, count, change) {
+    if let Err(error) = apply(&mut new, derived, change) {
         return Ok(Evaluation::refused(error));
     }
     if let ConfigChange::AddIndex(spec) | ConfigChange::BeginIndex(spec) = change
@@ -51,12 +50,12 @@ fn remove_checkpoint(reader: &dyn Reader, index: IndexId, batch: &mut KvBatch) -
     Ok(())
 }
 
-fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::Result<()> {
+fn apply(state: &mut ShardState, derived: &Derived<'_>, change: &ConfigChange) -> base::Result<()> {
     match change {
         ConfigChange::AddIndex(spec) => {
             if state.index(spec.id).is_none() {
                 // The prepared documents were not checked against this index.
-                if !state.prepared.is_empty() || state.staged.iter().any(Area::is_locking) {
+                if derived.locks.has_writes() {
                     return Err(busy());
                 }
                 let indexes = Arc::make_mut(&mut state.indexes);
@@ -71,10 +70,10 @@ fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::R
         }
         ConfigChange::BeginIndex(spec) => {
             let is_complete =
-                count.documents == 0 && state.staged.is_empty() && state.index(spec.id).is_none();
-            apply(state, count, &ConfigChange::AddIndex(spec.clone()))?;
+                derived.count.documents == 0 && state.staged.is_empty() && state.index(spec.id).is_none();
+            apply(state, derived, &ConfigChange::AddIndex(spec.clone()))?;
             if is_complete {
-                apply(state, count, &ConfigChange::MarkReady(spec.id))?;
+                apply(state, derived, &ConfigChange::MarkReady(spec.id))?;
             }
         }
         ConfigChange::MarkReady(id) => {
@@ -177,7 +176,7 @@ fn fill_all(
         documents += 1;
         if is_global {
             // A transaction may have given the document's keys to one in another shard.
-            maintainer.locks.check_document(scratch.reader(), key)?;
+            maintainer.locks.check_unwritten(scratch.reader(), key)?;
         }
         let Some(value) = scratch.get(key)? else { continue };
         let document = encoding::decode_document(key, &value)?.document;

@@ -41,6 +41,8 @@ pub(super) struct Locks {
 struct Held {
     /// The keys of the documents that it writes.
     documents: BTreeSet<Bytes>,
+    /// Those of the documents that it has only read. Other readers share them.
+    read: BTreeSet<Bytes>,
     /// The keys that the new documents will have in unique indexes: the prefix of the index, and the encoded fields.
     unique: BTreeSet<Vec<u8>>,
     /// If it executes statements of a command: that command, and the sorted ids of the statements. Another attempt might choose
@@ -56,7 +58,7 @@ impl Held {
     }
 
     fn add(&mut self, state: &ShardState, change: &DocumentChange) {
-        self.documents.insert(change.key.clone());
+        if change.is_written() { &mut self.documents } else { &mut self.read }.insert(change.key.clone());
         let Some(document) = &change.document else { return };
         let unique = state.indexes.iter().filter(|index| index.is_maintained());
         for index in unique.filter(|index| index.spec.options.refuses_duplicates()) {
@@ -81,13 +83,16 @@ impl Locks {
         })
     }
 
-    /// The same with a function that returns the documents of a prepared transaction.
+    /// The same for a view of the past, with a function that returns the documents of a prepared transaction. What that has only read is
+    /// the same whatever its outcome is.
     pub(super) fn update_with<C: AsRef<[DocumentChange]>>(
         &mut self,
         state: &ShardState,
         changes_of: impl Fn(&Prepared) -> Result<C>,
     ) -> Result<()> {
-        self.replace(state, &|prepared| Ok(Held::of(state, changes_of(prepared)?.as_ref())))
+        self.replace(state, &|prepared| {
+            Ok(Held { read: BTreeSet::new(), ..Held::of(state, changes_of(prepared)?.as_ref()) })
+        })
     }
 
     fn replace(&mut self, state: &ShardState, locks_of: &dyn Fn(&Prepared) -> Result<Held>) -> Result<()> {
@@ -122,6 +127,11 @@ impl Locks {
         !self.staged.is_empty()
     }
 
+    /// Whether a prepared transaction writes any document.
+    pub(super) fn has_writes(&self) -> bool {
+        self.has_staged() || self.held.iter().any(|(_, held)| !held.documents.is_empty())
+    }
+
     /// Whether a transaction without an area writes the document.
     #[inline]
     pub(super) fn holds_document(&self, key: &[u8]) -> bool {
@@ -134,9 +144,18 @@ impl Locks {
         self.held.iter().any(|(_, held)| held.unique.contains(entry))
     }
 
-    /// Fails with `LockBusy` (46) if a transaction that is being committed writes the document.
+    /// Fails with `LockBusy` (46) if a transaction that is being committed writes the document, or depends on it.
     #[inline]
     pub(super) fn check_document(&self, reader: &dyn Reader, key: &[u8]) -> std::result::Result<(), Stop> {
+        match self.held.iter().any(|(_, held)| held.read.contains(key)) {
+            true => Err(busy().into()),
+            false => self.check_unwritten(reader, key),
+        }
+    }
+
+    /// The same only if it writes the document.
+    #[inline]
+    pub(super) fn check_unwritten(&self, reader: &dyn Reader, key: &[u8]) -> std::result::Result<(), Stop> {
         for layer in &self.staged {
             if layer.get(reader, key)?.is_some() {
                 return Err(busy().into());

@@ -310,7 +310,7 @@ impl Maintainer<'_> {
             return Ok(());
         }
         // The owner may be about to lose the value.
-        self.locks.check_document(scratch.reader(), &owner)?;
+        self.locks.check_unwritten(scratch.reader(), &owner)?;
         Err(Stop::Duplicate { error: self.duplicate_in(spec, fields, document), document_key: owner })
     }
 
@@ -363,7 +363,7 @@ pub(super) fn check_key_length(bytes: usize, bytes_max: usize) -> Result<(), Err
 }
 
 /// Whether the update can change the keys of a document in the index.
-fn touches(update: &Update, spec: &IndexSpec) -> bool {
+pub(super) fn touches(update: &Update, spec: &IndexSpec) -> bool {
     let in_key = |(path, kind): &(String, KeyKind)| kind.properties().kind.is_touched(spec, path, update);
     let filter = spec.options.partial_filter.as_ref();
     spec.key.iter().any(in_key)

@@ -11,6 +11,7 @@ mod ascending;
 mod build;
 mod capped;
 mod configure;
+mod counters;
 mod evaluator;
 mod events;
 
@@ -63,6 +64,7 @@ use crate::transaction::Decision;
 
 pub use crate::ballot::Tentative;
 pub use crate::reader::Reader;
+pub use counters::{ParsedCounter, may_be_counter};
 pub use evaluator::Evaluator;
 pub use locks::Undecided;
 pub use prepare::{PreparedChange, PreparedChanges};
@@ -75,7 +77,9 @@ pub(crate) use retry::{retried_number, retried_time};
 pub use series::SeriesCommand;
 pub use sessions::SessionScan;
 pub use staging::{AreaCommand, Item, Piece, PieceTarget};
-pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
+pub use transaction::{
+    TransactionChanges, TransactionCommand, conflict, evaluate_apart, read_conflict, resolve_apart,
+};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
 pub use validation::{DocumentCheck, ScopedCheck};
 pub use verify::{Verified, Verifier};
@@ -538,7 +542,7 @@ fn evaluate(
             records.fences.renew();
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
         }
-        ShardCommand::Configure(change) => configure::change(state, derived.count, reader, change),
+        ShardCommand::Configure(change) => configure::change(state, derived, reader, change),
         ShardCommand::Checkpoint(indexes, checkpoint) => {
             build::checkpoint(state, reader, indexes, checkpoint)
         }

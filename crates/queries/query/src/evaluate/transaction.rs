@@ -2,27 +2,29 @@
 //!
 //! A transaction reads a snapshot, with its own writes on top. Its statements are evaluated on that view, outside of the owner
 //! loop, and nothing is proposed ([`evaluate_apart`]). At its end, the shard writes all changed documents in one entry, if none
-//! of them has another version than in the snapshot. So the first transaction that commits wins.
+//! of them has another version than in the snapshot. So the first transaction that commits wins. Counters are evaluated again instead (`counters`).
 //!
 //! Always holds: a transaction has one outcome. It is in the retry record of its session in the only shard, or in the anchor,
 //! in the entry that decides it. A shard that has prepared a transaction writes its documents when it knows that outcome, and
 //! not before.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use base::{Code, Epoch, Error, Namespace, Result as Checked, SessionId, Timestamp};
 use bytes::Bytes;
 use catalog::CollectionOptions;
+use document::DocBuf;
 use storage::{Fault, KvBatch, Result, View};
 
 use super::configure::with_state;
+use super::counters::{self, ParsedCounter, Step};
 use super::evaluator::Records;
 use super::events::{Events, Origin};
-use super::locks::{Locks, NO_LOCKS, Undecided};
+use super::locks::{NO_LOCKS, Undecided};
 use super::maintain::Maintainer;
 use super::retry_record::RetryRecord;
 use super::scratch::Scratch;
-use super::unique::NewKeys;
 use super::write::{check_route, check_serves};
 use super::{
     Derived, Evaluation, Evaluator, Outcome, Reader, ShardCommand, ShardReply, Stop, TakenRecords,
@@ -30,6 +32,7 @@ use super::{
 };
 use crate::change_log::TransactionEvents;
 use crate::encoding::{self, Count};
+use crate::index;
 use crate::layered::LayeredView;
 use crate::staged::Phase;
 use crate::state::ShardState;
@@ -83,12 +86,21 @@ pub struct TransactionChanges {
     pub retried: Option<Retried>,
     /// The events of its statements.
     pub events: Option<Arc<TransactionEvents>>,
+    /// The statements that are evaluated again if their documents have changed.
+    pub counters: Vec<ParsedCounter>,
 }
 
 /// The error of a transaction that has written a document which was changed since its snapshot.
 pub fn conflict() -> Error {
     let message = "Write conflict during plan execution and yielding is disabled. :: Please retry your operation or \
                    multi-document transaction.";
+    Error::new(Code::WRITE_CONFLICT, message)
+}
+
+/// The same for a document that it has only read.
+pub fn read_conflict() -> Error {
+    let message = "Write conflict: another operation writes a document that this transaction has read. \
+                   :: Please retry your operation or multi-document transaction.";
     Error::new(Code::WRITE_CONFLICT, message)
 }
 
@@ -190,7 +202,7 @@ pub(super) fn evaluate(
     reader: &dyn Reader,
     command: &TransactionCommand,
 ) -> std::result::Result<Evaluation, Fault> {
-    let shard = Shard { state, records, locks: derived.locks, new_keys: derived.new_keys, cx, reader };
+    let shard = Step { state, records, derived, cx, reader };
     let mut evaluation = match &command.step {
         TransactionStep::Commit(others) => shard.decide(command, Some(others)),
         TransactionStep::Decide => shard.decide(command, None),
@@ -212,17 +224,7 @@ pub(super) fn evaluate(
     Ok(evaluation)
 }
 
-/// What a step is evaluated with.
-struct Shard<'a> {
-    state: &'a ShardState,
-    records: &'a Records,
-    locks: &'a Locks,
-    new_keys: &'a NewKeys<'a>,
-    cx: &'a WriteContext,
-    reader: &'a dyn Reader,
-}
-
-impl Shard<'_> {
+impl Step<'_> {
     fn scratch(&self) -> Scratch<'_> {
         scratch(self.state, self.reader)
     }
@@ -275,12 +277,10 @@ impl Shard<'_> {
             return Ok(Evaluation { record, ..scratch.finish_with(self.state, new, reply) });
         }
         let commits = others.zip(command.changes.as_ref());
-        if let Some((_, changes)) = commits {
-            let written = self.check(command, changes).map_err(Stop::Error);
-            let written = written.and_then(|()| self.write(command, &mut scratch, changes));
-            if let Err(error) = split(written)? {
-                return Ok(Evaluation::refused(error));
-            }
+        if let Some((_, changes)) = commits
+            && let Err(error) = split(self.try_commit(command, &mut scratch, changes))?
+        {
+            return Ok(Evaluation::refused(error));
         }
         remembered.own.add(OUTCOME, if commits.is_some() { &COMMITTED } else { &ABORTED });
         for (key, page) in remembered.own.store(id.session, self.cx.commit_timestamp) {
@@ -310,13 +310,18 @@ impl Shard<'_> {
         Ok(Evaluation { record, ..evaluation })
     }
 
-    fn check(&self, command: &TransactionCommand, changes: &TransactionChanges) -> Checked<()> {
-        check_committable(
-            self.state,
-            self.cx,
-            (&command.namespace, command.epoch),
-            (changes.since, &changes.options),
-        )
+    /// Writes the transaction's documents, if it can be committed now. Returns the changes as they were written.
+    fn try_commit<'c>(
+        &self,
+        command: &TransactionCommand,
+        scratch: &mut Scratch<'_>,
+        changes: &'c TransactionChanges,
+    ) -> std::result::Result<Cow<'c, TransactionChanges>, Stop> {
+        let route = (&command.namespace, command.epoch);
+        check_committable(self.state, self.cx, route, (changes.since, &changes.options))?;
+        let changes = counters::renew(*self, command, changes)?;
+        self.write(command, scratch, &changes)?;
+        Ok(changes)
     }
 
     /// Writes the transaction's documents, if none of them was changed since its snapshot.
@@ -330,8 +335,8 @@ impl Shard<'_> {
             state: self.state,
             namespace: &command.namespace,
             commit: self.cx.commit_timestamp,
-            unique: Some(self.new_keys),
-            locks: self.locks,
+            unique: Some(self.derived.new_keys),
+            locks: self.derived.locks,
         };
         if self.was_executed(command)? {
             // The coordinator then sends the statements without a transaction, and gets their recorded outcomes.
@@ -339,7 +344,14 @@ impl Shard<'_> {
         }
         for change in changes.iter() {
             // Another transaction may write the document, or it was written since the snapshot.
-            self.locks.check_document(self.reader, &change.key).map_err(as_conflict)?;
+            let (locks, key) = (self.derived.locks, &change.key);
+            let (is_free, lost): (_, fn() -> Error) = match change.is_written() {
+                true => (split(locks.check_document(self.reader, key))?.is_ok(), conflict),
+                false => (split(locks.check_unwritten(self.reader, key))?.is_ok(), read_conflict),
+            };
+            if !is_free {
+                return Err(lost().into());
+            }
             if change.version.is_none() && change.document.is_some() {
                 // Its insert fails if the document exists.
                 continue;
@@ -347,7 +359,7 @@ impl Shard<'_> {
             let stored = scratch.get(&change.key)?;
             let stored = stored.map(|value| encoding::decode_document(&change.key, &value)).transpose()?;
             if stored.map(|stored| stored.commit) != change.version {
-                return Err(conflict().into());
+                return Err(lost().into());
             }
         }
         scratch.events = self.events(scratch, changes, events.as_deref())?;
@@ -389,12 +401,10 @@ impl Shard<'_> {
             Some(PreparedRecord::Resolved { .. }) => return Ok(Evaluation::refused(conflict())),
         }
         // The checks of a commit. What it would write is discarded.
-        let mut trial = self.scratch();
-        let written = self.check(command, changes).map_err(Stop::Error);
-        let written = written.and_then(|()| self.write(command, &mut trial, changes));
-        if let Err(error) = split(written)? {
-            return Ok(Evaluation::refused(error));
-        }
+        let changes = match split(self.try_commit(command, &mut self.scratch(), changes))? {
+            Ok(changes) => changes,
+            Err(error) => return Ok(Evaluation::refused(error)),
+        };
         let events = changes.events.as_deref().cloned();
         let record = PreparedRecord::Waiting(changes.documents.to_vec(), changes.retried.clone(), events);
         let record = match record.encode() {
@@ -469,7 +479,7 @@ impl Shard<'_> {
             return Ok(false);
         };
         let command = (retried.session, retried.number);
-        if self.locks.holds_statement(self.cx, command, retried.statements.iter().copied()) {
+        if self.derived.locks.holds_statement(self.cx, command, retried.statements.iter().copied()) {
             return Ok(true);
         }
         let holds = |fence| self.records.fences.allows(command, retried.statements.iter().copied(), &fence);
@@ -572,20 +582,27 @@ fn put_prepared(
     )
 }
 
-/// Replaces the documents. If there is a unique index, it removes all old versions before it adds the new ones, so that
-/// documents can swap their values.
+/// Replaces the documents. It first removes the old versions that lose a unique key, so that documents can swap their values.
 fn put(
     maintainer: &Maintainer<'_>,
     scratch: &mut Scratch<'_>,
     changes: &[DocumentChange],
 ) -> std::result::Result<(), Stop> {
     let indexes: Vec<_> = maintainer.state.indexes.iter().filter(|index| index.is_maintained()).collect();
-    let removes_first =
-        changes.len() > 1 && indexes.iter().any(|index| index.spec.options.refuses_duplicates());
+    let unique = || indexes.iter().map(|index| &index.spec).filter(|spec| spec.options.refuses_duplicates());
+    let removes_first = changes.len() > 1 && unique().next().is_some();
+    let keeps_keys = |old: &DocBuf, new: &DocBuf| {
+        unique().all(|spec| match (index::keys(spec, old.as_doc()), index::keys(spec, new.as_doc())) {
+            (Ok(old), Ok(new)) => old.keys == new.keys,
+            _ => false,
+        })
+    };
     let changes = changes.iter().filter(|change| change.is_written());
     if removes_first {
         for change in changes.clone() {
-            if let Some(old) = stored(scratch, change)? {
+            if let Some(old) = stored(scratch, change)?
+                && !change.document.as_ref().is_some_and(|new| keeps_keys(&old, new))
+            {
                 maintainer.remove(scratch, &change.key, &old)?;
                 check_changed(maintainer, scratch)?;
             }
@@ -625,7 +642,7 @@ fn check_changed(maintainer: &Maintainer<'_>, scratch: &Scratch<'_>) -> Checked<
     }
 }
 
-fn stored(scratch: &Scratch<'_>, change: &DocumentChange) -> Result<Option<document::DocBuf>> {
+fn stored(scratch: &Scratch<'_>, change: &DocumentChange) -> Result<Option<DocBuf>> {
     // The document is new.
     if change.version.is_none() {
         return Ok(None);

@@ -260,7 +260,7 @@ fn is_taken(
         let staged = check.staged.as_ref().map(|layer| layer.get(reader, &entry)).transpose()?.flatten();
         if check.removed.binary_search(&entry).is_err() && staged != Some(None) {
             // The owner may be about to lose the key.
-            locks.check_document(reader, &encoding::decode_index_entry(&entry, &value)?.document_key())?;
+            locks.check_unwritten(reader, &encoding::decode_index_entry(&entry, &value)?.document_key())?;
             // Entries of an index that is being dropped may be out of date.
             let mut maintained = state.indexes.iter().filter(|index| index.is_maintained());
             return Ok(maintained.any(|index| key.starts_with(&encoding::index_prefix(index.spec.id))));

@@ -63,9 +63,9 @@ pub(super) fn evaluate(
     scratch.unread_tag = remember.then(|| unread_tag(state, request)).flatten();
     scratch.events.begin(state);
     scratch.events.stamp(state, request.stamp.as_ref(), !request.lacks_space);
-    // The timestamp differs between the commands of a shard, and the hash range between the shards of a collection.
+    // The timestamp differs between the commands of a node, and the hash range between the shards of a collection.
     let eval = EvalContext::new(cx.now, cx.command_timestamp)
-        .with_seed(state.hash_range.first)
+        .with_seed(state.hash_range.first ^ cx.apart_on.map_or(0, |node| node.get().into()))
         .with_variables(request.variables.clone())
         .with_budget_of_variables();
     let eval = match &cx.interrupt {

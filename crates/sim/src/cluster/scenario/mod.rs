@@ -6,7 +6,10 @@
 mod areas;
 mod births;
 mod bystanders;
+mod claims;
 mod commits;
+mod copies;
+mod counters;
 mod directories;
 mod drops;
 mod fixture;
@@ -23,13 +26,16 @@ mod refusals;
 mod regions;
 mod replacements;
 mod reshards;
+mod rounds;
 mod runs;
 mod series;
+mod sessions;
 mod slow_nodes;
 mod snapshots;
 mod statements;
 mod streams;
 mod undo;
+mod vouches;
 mod witnesses;
 
 use std::sync::Arc;
@@ -38,7 +44,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use super::check;
-use crate::options::{AREA_BUGS, BIRTH_BUGS, SERIES_BUGS, STREAM_BUGS};
+use crate::options::{AREA_BUGS, BIRTH_BUGS, CONTENTION_BUGS, SERIES_BUGS, STREAM_BUGS};
 use crate::world::World;
 use fixture::Fixture;
 
@@ -180,6 +186,22 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
     refusals::an_isolated_primary_is_asked_for_a_refusal,
 ];
 
+const CONTENTION_SCENARIOS: &[(&str, Scenario)] = scenarios![
+    vouches::one_of_the_two_disks_is_late,
+    vouches::two_of_five_voters_have_the_entry,
+    vouches::other_nodes_read_at_once,
+    copies::a_report_overtakes_an_entry,
+    copies::a_second_writer_meets_a_requested_lock,
+    counters::three_buyers_want_two_seats,
+    counters::a_guard_prevents_write_skew,
+    counters::two_transactions_read_their_counter,
+    counters::a_collection_is_renamed_that_was_read,
+    counters::a_scan_follows_an_increment,
+    counters::all_seats_are_sold_once_during_a_crash,
+    claims::a_document_stays_the_first_match,
+    claims::the_queue_runs_empty,
+];
+
 const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![
     births::the_source_gets_another_primary_during_its_scan,
     births::a_builder_stays_away,
@@ -218,6 +240,7 @@ pub const COUNT: usize = SCENARIOS.len()
     + OTHER_SCENARIOS.len()
     + AREA_SCENARIOS.len()
     + BIRTH_SCENARIOS.len()
+    + CONTENTION_SCENARIOS.len()
     + SERIES_SCENARIOS.len()
     + SWAP_SCENARIOS.len();
 
@@ -233,9 +256,11 @@ pub(crate) async fn run(world: &Arc<World>) {
             .chain(SERIES_SCENARIOS)
             .chain(SWAP_SCENARIOS)
             .chain(BIRTH_SCENARIOS)
+            .chain(CONTENTION_SCENARIOS)
             .collect(),
         Some(replica::bugs::Bug::SwapUnchecked) => SWAP_SCENARIOS.iter().collect(),
         Some(bug) if BIRTH_BUGS.contains(&bug) => BIRTH_SCENARIOS.iter().collect(),
+        Some(bug) if CONTENTION_BUGS.contains(&bug) => CONTENTION_SCENARIOS.iter().collect(),
         Some(bug) if SERIES_BUGS.contains(&bug) => SERIES_SCENARIOS.iter().collect(),
         Some(bug) if AREA_BUGS.contains(&bug) => AREA_SCENARIOS.iter().collect(),
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),
@@ -248,6 +273,9 @@ pub(crate) async fn run(world: &Arc<World>) {
     let (name, scenario) = *all[usize::try_from(world.options.seed % period).expect("a few") % all.len()];
     let whole = async {
         let fixture = Fixture::new(world).await?;
+        if let Some(node) = world.options.counts_rounds_on {
+            return rounds::count(&fixture, base::NodeId(node)).await;
+        }
         world.schedule(name);
         scenario(&fixture).await?;
         check::await_none(check::RECOVERY_SECONDS_MAX, || check::open_transaction(world)).await

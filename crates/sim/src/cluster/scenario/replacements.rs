@@ -71,7 +71,11 @@ async fn replace(fixture: &Fixture, round: i32) -> Outcome {
             (other, own)
         }
     };
-    let command = RenameCommand { from: namespace(&from), to: namespace(&to), target: RenameTarget::Replace };
+    rename(fixture, &from, &to).await
+}
+
+pub(super) async fn rename(fixture: &Fixture, from: &str, to: &str) -> Outcome {
+    let command = RenameCommand { from: namespace(from), to: namespace(to), target: RenameTarget::Replace };
     fixture.command(|router, cx| async move { router.rename_collection(&cx, command).await }).await
 }
 

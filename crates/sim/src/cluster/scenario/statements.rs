@@ -115,6 +115,10 @@ pub(super) async fn a_primary_changes_while_it_caches_the_writes(fixture: &Fixtu
 pub(super) async fn a_transaction_reads_on_a_secondary_that_is_behind(fixture: &Fixture) -> Outcome {
     fixture.upgrade().await?;
     for count in 1..=10 {
+        fixture
+            .world
+            .network
+            .delay_by(&[(PARTICIPANT_NODE, FIRST_NODE)].into(), fixture.world.pick(&[0, 100]));
         fixture.write(PARTICIPANT, increment()).await?;
         for (starts, pause_ms) in [(true, 0), (false, 150), (false, 0)] {
             let at = ReadAt::Transaction(TransactionStatement { number: count.into(), starts });

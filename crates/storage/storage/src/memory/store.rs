@@ -85,6 +85,10 @@ impl MemoryStore {
 }
 
 impl Store for MemoryStore {
+    fn has_spare_cache(&self) -> bool {
+        true
+    }
+
     fn create_keyspace(&self, name: KeyspaceName) -> Result<()> {
         let mut disk = self.handle.lock()?;
         if !disk.live_store.keyspaces.contains_key(&name) {

@@ -14,6 +14,7 @@ use query::staged::{Layer, Owner, Staging};
 use query::transaction::{Retried, ShardAddress, TransactionId};
 
 use super::Pairs;
+use super::counters::Counting;
 use super::events::Lane;
 
 /// What a transaction has written to a shard, in messages between nodes.
@@ -61,6 +62,9 @@ pub struct Written {
     /// With a commit: earlier transactions that the anchor may forget.
     #[n(33)]
     pub settled: Option<Vec<TransactionId>>,
+    /// With a statement: that it may become a counter. In its reply: that it has. With a prepare or a commit: those of the shard.
+    #[n(34)]
+    pub counting: Option<Box<Counting>>,
 }
 
 /// What a statement does if another transaction has locked a document that it writes.
@@ -73,6 +77,9 @@ pub enum Locking {
     /// It waits a moment. The document is the first one of its transaction.
     #[n(1)]
     Wait,
+    /// It waits a moment for a younger transaction. Its client has its reply already, and the two may want each other's documents.
+    #[n(2)]
+    WaitForYounger,
 }
 
 /// The versions of a transaction's writes in a message (`cached`).

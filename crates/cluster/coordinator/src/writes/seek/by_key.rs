@@ -22,7 +22,7 @@ use crate::dispatch::observed::Moment;
 use crate::route::Route;
 
 /// The right to the first attempt at a statement, and where its document may be.
-pub(super) struct Claim {
+pub(super) struct FirstAttempt {
     pub(super) located: Box<Located>,
     began: Moment,
 }
@@ -48,7 +48,7 @@ impl Seeker {
     }
 
     /// `None` if the statement names no unique key, if the directory has no answer, or if there may have been another attempt.
-    pub(super) async fn claim(&self, cx: &OperationContext, wanted: &Wanted<'_>) -> Option<Claim> {
+    pub(super) async fn claim(&self, cx: &OperationContext, wanted: &Wanted<'_>) -> Option<FirstAttempt> {
         wanted.route.looks_up.then_some(())?;
         let intent = match cx.session.zip(cx.txn_number) {
             _ if cx.at.writes().is_some() => Intent::Read,
@@ -62,7 +62,7 @@ impl Seeker {
             None => cx.is_first_attempt.then_some(Intent::Read)?,
         };
         let began = self.fences.now();
-        Some(Claim { located: self.dispatcher.look_up(cx, wanted.route, intent).await?, began })
+        Some(FirstAttempt { located: self.dispatcher.look_up(cx, wanted.route, intent).await?, began })
     }
 
     /// Whether no other shard has had one of the keys, of which the listed shards have `found` this many.
@@ -81,7 +81,7 @@ impl Seeker {
     pub(super) async fn seek_by_key(
         &self,
         cx: &OperationContext,
-        claim: &Claim,
+        claim: &FirstAttempt,
         wanted: &Wanted<'_>,
     ) -> Result<Option<OperationReply>> {
         let (located, unsought) =
@@ -105,7 +105,7 @@ impl Seeker {
                 }
             }
             locations => {
-                let search = wanted.search(Ballot::FIRST);
+                let search = wanted.search(Ballot::FIRST, None);
                 let round = self.search(cx, locations, &search).await?;
                 if round.executed.is_some() || round.outranked.is_some() {
                     return Ok(None);
@@ -139,7 +139,7 @@ impl Seeker {
     async fn upsert_first(
         &self,
         cx: &OperationContext,
-        claim: &Claim,
+        claim: &FirstAttempt,
         wanted: &Wanted<'_>,
     ) -> Result<Option<OperationReply>> {
         // The document of the upsert is evaluated here, which may take long.
@@ -161,7 +161,7 @@ impl Seeker {
     async fn send_first(
         &self,
         cx: &OperationContext,
-        claim: &Claim,
+        claim: &FirstAttempt,
         shard_ref: &ShardRef,
         found: Found,
         operation: Operation,

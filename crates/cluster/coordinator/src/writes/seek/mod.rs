@@ -8,10 +8,11 @@
 //! The shards answer at different times, so all of them can miss a document or a unique key that changes its shard. If that can
 //! happen, only a snapshot tells that nothing matches.
 //!
-//! The first attempt at a write by a unique key asks fewer shards (`by_key`).
+//! The first attempt at a write by a unique key asks fewer shards (`by_key`). The workers of a queue take different documents (`claims`).
 
 pub(super) mod batch;
 mod by_key;
+mod claims;
 pub(super) mod lost_upsert;
 mod queue;
 
@@ -29,6 +30,7 @@ use replica::bugs::Bug;
 use shard::client::ShardCall;
 
 use self::batch::joint_outcome;
+use self::claims::{Claims, Offered, Passed, Pick};
 use self::lost_upsert::LostUpserts;
 use crate::conflicts::{self, ConflictRetries};
 use crate::dispatch::observed::{Moment, Observed};
@@ -36,12 +38,14 @@ use crate::dispatch::{Dispatcher, Reply};
 use crate::route::placement_key::former_shard;
 use crate::route::{Kind, Request, Route};
 
-pub(super) use self::queue::queue_of_seek;
+pub(super) use self::queue::{Queueing, is_outrun, queue_of_seek};
 use super::reply::{merge, write_reply};
 use crate::transactions::Transactions;
 use cluster::Cluster;
 use cluster::OperationContext;
-use cluster::command::{Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement};
+use cluster::command::{
+    Choice, Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement,
+};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of, shard_key};
 use cluster::retry::{aborts_transaction, ends_command};
@@ -52,6 +56,13 @@ struct Best {
     rank: (bytes::Bytes, bytes::Bytes),
     shard_ref: ShardRef,
     found: Found,
+}
+
+impl Best {
+    fn new(shard_ref: ShardRef, fence: Option<Fence>, rank: (bytes::Bytes, bytes::Bytes)) -> Best {
+        let found = Found { fence, key: Some(rank.1.clone()), upsert_id: None, tentative: None };
+        Best { rank, shard_ref, found }
+    }
 }
 
 /// A statement whose document is sought.
@@ -72,12 +83,13 @@ impl<'a> Wanted<'a> {
         Wanted { route, id, statement, target, operation }
     }
 
-    fn search(&self, ballot: Ballot) -> Operation {
+    fn search(&self, ballot: Ballot, choices: Option<u16>) -> Operation {
         Operation::Seek(SeekCommand {
             namespace: self.route.record.namespace.clone(),
             target: self.target.clone(),
             statement_id: self.id,
             ballot,
+            choices,
         })
     }
 }
@@ -86,6 +98,7 @@ impl<'a> Wanted<'a> {
 #[derive(Default)]
 struct Round {
     best: Option<Best>,
+    offered: Offered,
     /// A shard in which an earlier attempt was executed.
     executed: Option<ShardRef>,
     outranked: Option<Ballot>,
@@ -103,6 +116,7 @@ pub(super) struct Seeker {
     ballots: AtomicU64,
     /// See [`Seeker::first_in_line`].
     line: tokio::sync::Mutex<()>,
+    claims: Claims,
 }
 
 impl Seeker {
@@ -118,6 +132,7 @@ impl Seeker {
             fences: Observed::default(),
             ballots: AtomicU64::new(0),
             line: tokio::sync::Mutex::default(),
+            claims: Claims::default(),
         }
     }
 
@@ -127,10 +142,10 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         at: usize,
-        request: Request,
+        (request, queueing): (Request, Queueing),
         reply: &mut WriteReply,
     ) -> Result<()> {
-        let done = self.seek(cx, request, &Operation::Write(command.part(&[at]))).await?;
+        let done = self.seek(cx, request, &Operation::Write(command.part(&[at])), queueing).await?;
         write_reply(done).map(|part| merge(reply, part, &[at]))
     }
 
@@ -140,6 +155,7 @@ impl Seeker {
         cx: &OperationContext,
         request: Request,
         operation: &Operation,
+        queueing: Queueing,
     ) -> Result<OperationReply> {
         let route = self.dispatcher.plan(cx, request.clone());
         let (record, wanted) = (&route.record, Wanted::new(&route, operation));
@@ -152,7 +168,9 @@ impl Seeker {
         {
             return Ok(reply);
         }
-        let seek = |ballot| wanted.search(ballot);
+        // The keys of measurements do not name their versions.
+        let choices = queueing.choices(route.targets.len()).filter(|_| record.options.time_series.is_none());
+        let seek = |ballot| wanted.search(ballot, None);
         let mut ballot = self.next_ballot(None);
         let mut lost = LostUpserts::new(cx);
         let mut retries = ConflictRetries::SEARCH;
@@ -160,8 +178,8 @@ impl Seeker {
             retries.begin_attempt(&self.cluster).await;
             cx.check(self.cluster.clock.monotonic())?;
             let began = self.fences.now();
-            let Round { best, executed, outranked, fences } =
-                self.search(cx, &request.shards, &seek(ballot)).await?;
+            let Round { mut best, offered, executed, outranked, fences } =
+                self.search(cx, &request.shards, &wanted.search(ballot, choices)).await?;
             let counts = self.round_counts(cx, began, &fences);
             drop(first.take());
             if let Some(shard_ref) = executed {
@@ -179,6 +197,29 @@ impl Seeker {
             {
                 ballot = self.next_ballot(Some(ballot));
                 continue;
+            }
+            let (mut taken, mut passed) = (None, Passed::default());
+            match self.claims.choose((&self.cluster, cx), (record.id, wanted.id, statement), offered) {
+                Pick::Best => {}
+                Pick::Document(Choice { shard, sort_key, key, .. }, claim, earlier) => {
+                    passed = earlier;
+                    let shard_ref = request
+                        .shards
+                        .iter()
+                        .find(|own| own.shard == shard)
+                        .ok_or_else(|| unexpected(&shard))?;
+                    (best, taken) = (
+                        Some(Best::new(shard_ref.clone(), fences.get(&shard).copied(), (sort_key, key))),
+                        claim,
+                    );
+                }
+                Pick::Nothing if self.cluster.host.has_bug(Bug::ClaimedQueueIsEmpty) => best = None,
+                Pick::Nothing => {
+                    queueing.check_may_retry()?;
+                    self.claims.await_change().await;
+                    ballot = self.next_ballot(Some(ballot));
+                    continue;
+                }
             }
             let (shard_ref, found) = match best {
                 Some(Best { shard_ref, found, .. }) => (shard_ref, found),
@@ -201,9 +242,15 @@ impl Seeker {
             if let Some(claim) = claim.as_ref().filter(|_| !inserts || statement.may_insert()) {
                 self.dispatcher.note_found(&claim.located, &shard_ref);
             }
-            match self.send_found(cx, &shard_ref, Some(found), operation.clone()).await {
+            let done = self.send_found(cx, &shard_ref, Some(found), operation.clone()).await;
+            taken.into_iter().for_each(|taken| taken.end(&done));
+            if done.is_ok() {
+                self.claims.await_passed(passed).await;
+            }
+            match done {
                 Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
                     self.note_conflict(record, target);
+                    queueing.check_may_retry()?;
                     ballot = self.next_ballot(Some(ballot))
                 }
                 done if inserts && lost.repeats(record, target, &done) => {}
@@ -221,7 +268,7 @@ impl Seeker {
         operation: &Operation,
     ) -> Result<Option<Vec<(ShardId, Fence)>>> {
         let (route, began) = (self.dispatcher.plan(cx, request.clone()), self.fences.now());
-        let probe = Wanted::new(&route, operation).search(self.next_ballot(None));
+        let probe = Wanted::new(&route, operation).search(self.next_ballot(None), None);
         let Round { executed, outranked, fences, .. } = self.search(cx, &request.shards, &probe).await?;
         let is_granted = self.round_counts(cx, began, &fences) && executed.is_none() && outranked.is_none();
         Ok(is_granted.then(|| fences.into_iter().collect()))
@@ -280,15 +327,18 @@ impl Seeker {
                     round.outranked = round.outranked.max(Some(higher));
                     continue;
                 }
-                SeekReply::Fenced { fence, found } => (Some(fence), found),
+                SeekReply::Fenced { fence, found, choices } => {
+                    if found.is_some() {
+                        round.offered.add(choices);
+                    }
+                    (Some(fence), found)
+                }
                 SeekReply::Found(found) => (None, found),
             };
             round.fences.extend(fence.map(|fence| (shard_ref.shard, fence)));
-            let Some((sort_key, key)) = found else { continue };
-            let rank = (sort_key, key.clone());
-            if round.best.as_ref().is_none_or(|best| rank < best.rank) {
-                let found = Found { fence, key: Some(key), upsert_id: None, tentative: None };
-                round.best = Some(Best { rank, shard_ref, found });
+            if let Some(rank) = found.filter(|rank| round.best.as_ref().is_none_or(|best| *rank < best.rank))
+            {
+                round.best = Some(Best::new(shard_ref, fence, rank));
             }
         }
         Ok(round)
@@ -390,9 +440,11 @@ impl Seeker {
 /// Whether probes in a snapshot have found nothing.
 fn is_without_match(reply: &OperationReply) -> bool {
     match reply {
-        OperationReply::Joint(reply) => {
-            matches!(&reply.outcome, JointOutcome::Matches { matches, .. } if matches.iter().all(|found| found.key.is_none()))
-        }
+        OperationReply::Joint(reply) => match &reply.outcome {
+            JointOutcome::Matches { matches, .. } => matches.iter().all(|found| found.key.is_none()),
+            JointOutcome::Sought(each) => each.iter().all(|reply| *reply == SeekReply::Found(None)),
+            _ => false,
+        },
         reply => matches!(reply, OperationReply::Seek(SeekReply::Found(None))),
     }
 }

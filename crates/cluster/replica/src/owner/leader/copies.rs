@@ -23,7 +23,7 @@ pub(crate) struct AwaitingCopies {
 impl<M: StateMachine> Leader<M> {
     pub(crate) fn await_copies(&mut self, core: &Core, copies: usize, answer: Answer<()>) {
         // A new leader learns with its own first entry what earlier leaders have committed.
-        let index = core.group.commit().max(self.evaluates_from);
+        let index = core.group.commit().max(self.evaluates_from).max(core.shared.announced.index());
         self.awaiting_copies.push(AwaitingCopies { index, copies, answer });
     }
 

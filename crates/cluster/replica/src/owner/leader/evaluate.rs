@@ -2,7 +2,7 @@
 //!
 //! All waiting commands are evaluated in order, each against the store and the changes of everything before it. Their
 //! changes become one Raft entry, or several if one would be too large. Always holds: a command that wrote nothing is
-//! answered only when everything that it may have read is committed. A command whose evaluation panics is answered with
+//! answered only when everything that it may have read is committed, unless its reply reveals nothing of that. A command whose evaluation panics is answered with
 //! an error: other nodes may send any command, and it must not stop one primary after the other. No entry is proposed
 //! that cannot be sent: it would stop its shard.
 
@@ -16,7 +16,7 @@ use storage::{KvBatch, View};
 use super::{Leader, answer_all, refuse};
 use crate::bugs::Bug;
 use crate::entry::{EntryBuilder, SENDABLE_BYTES_MAX};
-use crate::inbox::{Answers, Request};
+use crate::inbox::{Answers, Request, Vouchee};
 use crate::machine::{EvaluateContext, StateMachine};
 use crate::metrics::count;
 use crate::overlay::{Overlay, OverlayReader};
@@ -35,7 +35,11 @@ pub(crate) struct AwaitingCommit<R> {
     pub(super) is_light: bool,
     pub(super) index: LogIndex,
     pub(super) answers: Answers<R>,
+    pub(super) vouchees: Vouchees,
 }
+
+/// The clients that take a vouch, with the positions of their answers, which ascend.
+type Vouchees = Vec<(usize, Box<Vouchee>)>;
 
 /// Commands that are evaluated and not proposed yet.
 struct Draft<R> {
@@ -46,6 +50,7 @@ struct Draft<R> {
     /// Whether no command so far needs an fsync.
     is_light: bool,
     answers: Answers<R>,
+    vouchees: Vouchees,
     /// Answers of commands that wrote nothing and were evaluated without a lease.
     awaiting_proof: Answers<R>,
 }
@@ -65,7 +70,8 @@ impl<R> Draft<R> {
         };
         let mut entry = EntryBuilder::quoting(M::repeats_values);
         entry.allow_deltas(M::delta_role);
-        Draft { time, entry, is_light: true, commands: 0, answers: Vec::new(), awaiting_proof: Vec::new() }
+        let (answers, vouchees, awaiting_proof) = Default::default();
+        Draft { time, entry, is_light: true, commands: 0, answers, vouchees, awaiting_proof }
     }
 
     fn context(&self, core: &Core) -> EvaluateContext {
@@ -146,7 +152,9 @@ impl<M: StateMachine> Leader<M> {
             }
             draft.is_light = draft.is_light && M::needs_no_fsync(&request.command, &batch);
             if batch.is_empty() {
-                if core.has_bug(Bug::DuplicateFromUncommitted) {
+                if has_lease && reply.as_ref().is_ok_and(M::reveals_nothing)
+                    || core.has_bug(Bug::DuplicateFromUncommitted)
+                {
                     send(request.answer, reply);
                 } else if request.answer.is_closed() {
                     // Nobody waits for the answer, so it must not wake a quiesced group.
@@ -161,6 +169,9 @@ impl<M: StateMachine> Leader<M> {
             draft.entry.push(&batch);
             self.overlay.add(core.group.last_index().next(), batch);
             draft.commands += 1;
+            if let Some(client) = request.vouchee {
+                draft.vouchees.push((draft.answers.len(), client));
+            }
             draft.answers.push((request.answer, reply));
             let ends_entry =
                 || self.machine.as_ref().is_some_and(M::ends_entry) && !core.has_bug(Bug::CommitSharesEntry);
@@ -219,7 +230,8 @@ impl<M: StateMachine> Leader<M> {
     /// Proposes what was evaluated, with or without a lease. If that changes nothing, the answers wait for the entries
     /// before.
     fn propose(&mut self, core: &mut Core, draft: Draft<M::Reply>, has_lease: bool) {
-        let Draft { time: timestamp, mut entry, commands, is_light, mut answers, awaiting_proof } = draft;
+        let Draft { time: timestamp, mut entry, commands, is_light, mut answers, vouchees, awaiting_proof } =
+            draft;
         let mut shared_changes = KvBatch::default();
         if let Some(machine) = &mut self.machine {
             machine.complete(&mut shared_changes);
@@ -230,7 +242,7 @@ impl<M: StateMachine> Leader<M> {
         }
         if entry.is_empty() {
             let index = core.group.last_index();
-            self.answer_after(core, AwaitingCommit { index, is_light, answers }, has_lease);
+            self.answer_after(core, AwaitingCommit { index, is_light, answers, vouchees }, has_lease);
             self.answer_after_proof(core, awaiting_proof);
             return;
         }
@@ -258,7 +270,7 @@ impl<M: StateMachine> Leader<M> {
         count(&metrics.entries_proposed, 1);
         count(&metrics.commands_proposed, commands);
         count(&metrics.bytes_proposed, bytes);
-        self.answer_after(core, AwaitingCommit { index, is_light, answers }, has_lease);
+        self.answer_after(core, AwaitingCommit { index, is_light, answers, vouchees }, has_lease);
         self.answer_after_proof(core, awaiting_proof);
     }
 

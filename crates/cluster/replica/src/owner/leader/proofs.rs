@@ -5,7 +5,7 @@
 //! Every heartbeat begins a round, so the lease does not end while the group is healthy. If the lease has ended, a
 //! reader asks for a round at once.
 
-use base::{LogIndex, MonoTime, NodeId, Timestamp};
+use base::{LogIndex, MonoTime, NodeId, ReplicaId, Timestamp};
 
 use super::{Leader, answer_all};
 use crate::bugs::Bug;
@@ -45,15 +45,22 @@ pub(crate) struct Closing {
 
 impl Closing {
     /// Prepares `Leader::close`, which must follow at once and closes the shard at a time that the node's clock has reached: every later entry gets a later time. The clocks of the next
-    /// leaders must be past it too. There are two ways to know that:
+    /// leaders must be past it too. There are three ways to know that:
     ///
     /// - The nodes of all voters have `promised` the time, and the lease still holds. So each next leader is elected after its
     ///   node's promise, and keeps it. A later voter hears of the time with the entry that promotes it. While the membership is
     ///   changing, all members must have promised. Witnesses need not, because they write no entry with a time.
     ///   One voter of the catalog need not either, such as a distant witness node. It needs a vote that is given after the lease, and
     ///   the other voters keep their promises before they vote.
+    /// - The lease holds, and the time was `reached_on` the node of another voter, which makes a majority with the leader. Each next
+    ///   leader needs a later vote of one of the two.
     /// - A majority hears of the time in a round of heartbeats. Each next leader needs a vote of that majority.
-    pub(crate) fn new(core: &Core, time: Timestamp, promised: &[NodeId]) -> Closing {
+    pub(crate) fn new(
+        core: &Core,
+        time: Timestamp,
+        promised: &[NodeId],
+        reached_on: Option<NodeId>,
+    ) -> Closing {
         let clock = core.clock();
         let membership = core.members();
         let is_changing = core.group.has_pending_change() || !membership.voters_outgoing.is_empty();
@@ -62,7 +69,12 @@ impl Closing {
         let missing = candidates
             .filter(|(replica, node)| !membership.is_witness(**replica) && !promised.contains(node));
         let may_lack_one = core.is_catalog() && !is_changing;
-        let is_promised = missing.count() <= usize::from(may_lack_one);
+        let has_reached = |voter: &&ReplicaId| {
+            **voter == core.own() || reached_on.is_some_and(|node| membership.nodes.get(voter) == Some(&node))
+        };
+        let is_reached = !is_changing
+            && 2 * membership.voters.iter().filter(has_reached).count() > membership.voters.len();
+        let is_promised = is_reached || missing.count() <= usize::from(may_lack_one);
         let (since, reached) = match core.group.is_sole_voter() {
             true => (None, clock.now()),
             false if is_promised && (core.holds_lease() || core.has_bug(Bug::CloseWithoutLease)) => {

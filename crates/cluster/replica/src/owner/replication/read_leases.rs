@@ -12,13 +12,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{LogIndex, MonoTime, NodeId, ReplicaId};
+use base::{LogIndex, MonoTime, NodeId, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
 
 use crate::bugs::Bug;
 use crate::group::begins_election;
 use crate::owner::core::Core;
 use crate::shared::{READ_LEASE_MAX, ReadLease};
+use crate::vouch::EntryId;
 
 /// For how long commits may wait for a holder between two renewals.
 const DELAY_MAX: Duration = Duration::from_millis(20);
@@ -52,6 +53,10 @@ struct Grant {
 impl Grants {
     pub(crate) fn is_held_by(&self, replica: ReplicaId) -> bool {
         self.running.contains_key(&replica)
+    }
+
+    pub(crate) fn is_held_beside(&self, replica: ReplicaId) -> bool {
+        self.running.keys().any(|holder| *holder != replica)
     }
 
     /// The last entry that may be committed.
@@ -164,9 +169,16 @@ impl Grants {
 
 /// Called before a message of a follower leaves.
 pub(crate) fn publish_acknowledged(core: &Core, message: &Message) {
-    if is_acknowledgement(message) && !core.has_bug(Bug::LeasedReadBeforeApply) {
+    if !is_acknowledgement(message) {
+        return;
+    }
+    if !core.has_bug(Bug::LeasedReadBeforeApply) {
         core.shared.read_lease.acknowledged.raise(message.index);
     }
+    let mut newest = core.shared.acknowledged.lock();
+    *newest = Some(EntryId { term: Term(message.term), index: LogIndex(message.index) }).max(*newest);
+    drop(newest);
+    core.shared.acknowledgements.notify_waiters();
 }
 
 fn is_acknowledgement(message: &Message) -> bool {

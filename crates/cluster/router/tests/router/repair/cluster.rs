@@ -109,7 +109,7 @@ impl Cluster {
         let node = NodeId(number);
         let (inner, log) = self.disks.lock().entry(node).or_default().open().expect("the disk opens");
         let (store, log) = (
-            Arc::new(FaultyStore { inner, change: Mutex::default(), has_spare_cache: false.into() }),
+            Arc::new(FaultyStore { inner, change: Mutex::default(), has_spare_cache: true.into() }),
             Arc::new(log),
         );
         let (host, router, tasks) = Default::default();

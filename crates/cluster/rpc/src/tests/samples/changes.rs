@@ -136,8 +136,18 @@ pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
     ];
     let since = Some((BootId(u64::MAX), ChangeNumber(4)));
     commands.map(|command| PeerRequest::CatalogWrite(Box::new(command))).into_iter().chain([
-        PeerRequest::Report(ReportRequest { since, hold_ms: 500, collections: Some(vec![collection]) }),
-        PeerRequest::Report(ReportRequest { since: None, hold_ms: 0, collections: None }),
+        PeerRequest::Report(ReportRequest {
+            since,
+            hold_ms: 500,
+            collections: Some(vec![collection]),
+            applied_until: Some(TIME),
+        }),
+        PeerRequest::Report(ReportRequest {
+            since: None,
+            hold_ms: 0,
+            collections: None,
+            applied_until: None,
+        }),
         PeerRequest::ReadLogs(ShardReads(reads)),
         PeerRequest::ReadLogs(ShardReads(of_history.into())),
     ])
@@ -151,6 +161,7 @@ pub(super) fn replies() -> impl Iterator<Item = PeerReply> {
         applied: LogIndex(COUNTER_MAX),
         newest: TIME,
         open_from: Some(TIME),
+        unapplied_from: Some(TIME),
     };
     let standings = [Some(offer), None].map(|offer| (ShardId(2), Standing { replica, term, offer })).into();
     let report = Report { time: TIME, number: ChangeNumber(5), is_whole: true, standings };

@@ -26,6 +26,7 @@ pub(super) fn operations() -> [Operation; 6] {
             namespace: namespace(),
             target: read(),
             statement_id: 1,
+            choices: Some(2),
             ballot: ballot(),
         }),
         JointWork::Run(RunCommand { command, found, is_conditional: true, bytes_max: u64::MAX }),

@@ -85,6 +85,13 @@ pub(crate) struct Queued<'a> {
     wake: Arc<Notify>,
 }
 
+impl Queued<'_> {
+    /// Whether a transaction has the document, or waits for it.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.open.held.lock().locks.is_locked(&self.document)
+    }
+}
+
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
         self.open.change(|held| held.locks.dequeue(&self.document, self.position));
@@ -174,12 +181,71 @@ impl OpenTransactions {
     ) -> Result<Queued<'_>> {
         let queued = self.enqueue((shard, key), false);
         if let Ahead::Holder { owner, .. } =
-            self.wait(cx, &queued, WRITE_WAIT_MAX, |ahead| ahead != Ahead::Nothing).await?
+            self.wait(cx, &queued, WRITE_WAIT_MAX, &|ahead| ahead != Ahead::Nothing).await?
         {
             // This write makes its commit fail, so others need not wait for it.
             self.change(|held| held.locks.unlock(owner, &queued.document));
         }
         Ok(queued)
+    }
+
+    /// Whether a transaction other than this one has locked a document, or anybody waits for it. The holder's router is
+    /// asked first, because an abort sends no message.
+    pub(crate) async fn is_wanted(
+        &self,
+        cx: &OperationContext,
+        shard: ShardId,
+        key: &Bytes,
+        by_other_than: TransactionId,
+    ) -> Result<bool> {
+        let is_wanted = || {
+            self.has_locks.load(Ordering::SeqCst)
+                && self.held.lock().locks.is_wanted(&(shard, key.clone()), by_other_than)
+        };
+        if is_wanted() {
+            let queued = self.enqueue((shard, key.clone()), false);
+            self.take_from_idle(self.wait(cx, &queued, Duration::ZERO, &|_| false).await?, &queued).await;
+        }
+        Ok(is_wanted())
+    }
+
+    /// Waits like [`OpenTransactions::await_permit`] for the counter of a transaction, but takes a lock only from an idle holder.
+    pub(crate) async fn await_turn(
+        &self,
+        cx: &OperationContext,
+        shard: ShardId,
+        key: &Bytes,
+        id: TransactionId,
+    ) -> Result<Option<Queued<'_>>> {
+        if !self.is_locked(shard, key) {
+            return Ok(None);
+        }
+        let (queued, mut limit) = (self.enqueue((shard, key.clone()), false), cx.offload.lock_wait());
+        let is_other = |ahead| match ahead {
+            Ahead::Holder { owner, .. } => owner.id != id,
+            other => other != Ahead::Nothing,
+        };
+        loop {
+            limit += STATEMENT_WAIT_MAX;
+            match self.wait(cx, &queued, limit, &is_other).await? {
+                ahead if !is_other(ahead) => return Ok(Some(queued)),
+                ahead => self.take_from_idle(ahead, &queued).await,
+            }
+        }
+    }
+
+    /// Takes a place in the queue of a document without waiting. Transactions that come later wait until the result is dropped.
+    pub(crate) fn reserve_turn(&self, shard: ShardId, key: Bytes) -> Queued<'_> {
+        self.enqueue((shard, key), false)
+    }
+
+    /// Takes a document from its holder, if that has had no statement for some seconds.
+    async fn take_from_idle(&self, ahead: Ahead, queued: &Queued<'_>) {
+        if let Ahead::Holder { owner, .. } = ahead
+            && self.ask(owner, 0).await == Liveness::Idle
+        {
+            self.change(|held| held.locks.unlock(owner, &queued.document));
+        }
     }
 
     /// Locks documents for a transaction. Returns the keys from the first one on that somebody else has or waits for.
@@ -200,18 +266,20 @@ impl OpenTransactions {
         shard: ShardId,
         mut keys: &[Bytes],
     ) -> Result<()> {
-        let limit = if locking == Locking::Wait { STATEMENT_WAIT_MAX } else { Duration::ZERO };
+        let limit = if locking == Locking::NoWait { Duration::ZERO } else { STATEMENT_WAIT_MAX };
+        let waits_for = |ahead| match (locking, ahead) {
+            (Locking::WaitForYounger, Ahead::Holder { owner: holder, .. }) => {
+                (owner.since, owner.id) < (holder.since, holder.id)
+            }
+            (Locking::WaitForYounger, Ahead::Statement) => false,
+            (_, ahead) => ahead != Ahead::Nothing,
+        };
         while let [key, rest @ ..] = keys {
             let queued = self.enqueue((shard, key.clone()), true);
-            if let Ahead::Holder { owner: holder, .. } =
-                self.wait(cx, &queued, limit, |ahead| ahead != Ahead::Nothing).await?
-                && self.ask(holder, 0).await == Liveness::Idle
-            {
-                self.change(|held| held.locks.unlock(holder, &queued.document));
-            }
+            self.take_from_idle(self.wait(cx, &queued, limit, &waits_for).await?, &queued).await;
             // Plain writes that have their turn wait for no open transaction.
             let ahead =
-                self.wait(cx, &queued, limit + STATEMENT_WAIT_MAX, |ahead| ahead == Ahead::Writes).await?;
+                self.wait(cx, &queued, limit + STATEMENT_WAIT_MAX, &|ahead| ahead == Ahead::Writes).await?;
             if ahead == Ahead::Statement
                 || !self.add(|held| held.locks.try_lock(owner, &queued.document, true))
             {
@@ -356,7 +424,7 @@ impl OpenTransactions {
         cx: &OperationContext,
         queued: &Queued<'_>,
         limit: Duration,
-        waits_for: fn(Ahead) -> bool,
+        waits_for: &(dyn Fn(Ahead) -> bool + Sync),
     ) -> Result<Ahead> {
         let (before, began) = (cx.offload.lock_wait(), tokio::time::Instant::now());
         loop {

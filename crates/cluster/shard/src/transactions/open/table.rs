@@ -95,6 +95,14 @@ impl LockTable {
         self.documents.get(document).is_some_and(|lock| lock.holder.is_some() || !lock.statements.is_empty())
     }
 
+    /// Whether another transaction than this one has the lock, or anybody waits for it.
+    pub(super) fn is_wanted(&self, document: &DocumentId, by_other_than: TransactionId) -> bool {
+        let is_wanted = |lock: &Lock| {
+            lock.holder.is_some_and(|holder| holder.id != by_other_than) || lock.first().is_some()
+        };
+        self.documents.get(document).is_some_and(is_wanted)
+    }
+
     /// Locks a document, unless somebody else has it or waits for it. Only a transaction that has `queued` passes those who wait.
     /// Returns whether the transaction may write it.
     pub(super) fn try_lock(&mut self, owner: Owner, document: &DocumentId, queued: bool) -> bool {
