@@ -111,7 +111,7 @@ pub(crate) const SERIES_BUGS: [Bug; 1] = [Bug::PackedPairsNotCompared];
 pub(crate) const BIRTH_BUGS: [Bug; 2] = [Bug::LaterScanSkipsNotes, Bug::BornWithOneVoter];
 
 /// The bugs that the scenarios of vouches, copies, counters and claims find.
-pub(crate) const CONTENTION_BUGS: [Bug; 15] = [
+pub(crate) const CONTENTION_BUGS: [Bug; 16] = [
     Bug::VouchBeforeFsync,
     Bug::VouchWithoutMajority,
     Bug::VouchPastLeaseHolder,
@@ -123,6 +123,7 @@ pub(crate) const CONTENTION_BUGS: [Bug; 15] = [
     Bug::CounterAfterScan,
     Bug::CounterWasRead,
     Bug::CounterWithoutFilter,
+    Bug::CounterPastRename,
     Bug::AnchorChangedAtCommit,
     Bug::ClaimHidesMatch,
     Bug::ClaimedQueueIsEmpty,

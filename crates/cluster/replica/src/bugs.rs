@@ -362,6 +362,8 @@ bugs! {
     CounterWasRead = "counter-was-read",
     /// A counter is evaluated again without its filter.
     CounterWithoutFilter = "counter-without-filter",
+    /// A counter is committed over a version that was written after a rename of one of its transaction's collections.
+    CounterPastRename = "counter-past-rename",
     /// The shard of a counter becomes the anchor only at the commit.
     AnchorChangedAtCommit = "anchor-changed-at-commit",
     /// A write passes over a claimed document although it will still match.

@@ -220,6 +220,10 @@ impl ShardService {
                 self.participant.lock_here(cx, existing()?, &keys).boxed().await?;
                 OperationReply::Reconciled
             }
+            Operation::LockLost(first) => {
+                self.participant.lock_lost(cx, existing()?.shard, first).boxed().await?;
+                OperationReply::Reconciled
+            }
             Operation::CheckKeys(check) => {
                 OperationReply::Taken(self.participant.check_keys_here(cx, existing()?, check).boxed().await?)
             }

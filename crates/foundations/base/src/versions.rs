@@ -56,6 +56,8 @@ pub enum Feature {
     WritesOnCopies,
     /// A transaction's increments of contended documents are evaluated again at its commit.
     Counters,
+    /// A session that keeps losing documents locks them before its next snapshot.
+    Lines,
     /// The search of a queue's worker returns several documents.
     Claims,
 }
@@ -77,7 +79,11 @@ impl Feature {
             | Feature::MissedDeletes
             | Feature::SilentNodes
             | Feature::FramePieces => 28,
-            Feature::Vouches | Feature::WritesOnCopies | Feature::Counters | Feature::Claims => 30,
+            Feature::Vouches
+            | Feature::WritesOnCopies
+            | Feature::Counters
+            | Feature::Lines
+            | Feature::Claims => 30,
         })
     }
 }

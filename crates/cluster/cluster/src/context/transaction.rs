@@ -102,6 +102,8 @@ struct Buffered {
     /// Whether the current statement is being repeated, perhaps because a node lacked the changes to stage it.
     sends_all: bool,
     unlocked: Vec<Unlocked>,
+    /// The shard in which it has lost a document.
+    lost: Option<ShardId>,
     counters: Counters,
     memory: Reservation,
 }
@@ -275,6 +277,16 @@ impl WriteBuffer {
     pub fn set_locking(&self, locking: Locking) {
         let mut state = self.state.lock();
         state.locking = state.locking.and(Some(locking));
+    }
+
+    /// Notes that the transaction has lost a document in a shard.
+    pub fn note_lost(&self, shard: ShardId) {
+        self.state.lock().lost = Some(shard);
+    }
+
+    /// See [`WriteBuffer::note_lost`].
+    pub fn lost(&self) -> Option<ShardId> {
+        self.state.lock().lost
     }
 
     /// Whether it was received from another node. Then it has the changes of only one shard.

@@ -1,5 +1,5 @@
 //! Keeps the catalog closed a little into the future, so that work within one region needs no round to its voters in others
-//! (`docs/decisions/090-placement-policies.md`).
+//! (`docs/decisions/090-placement-policies.md`). Counters need it too, because no lock keeps a name until their commit (`docs/decisions/159-counters.md`).
 //!
 //! The voters promise a time that is still ahead. The rare change of the catalog pays, by advancing the clocks to it. Always holds: no
 //! entry up to the closed time is missing in this node's copy. That depends on no wall clock.
@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::{NodeId, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::cutoff::Cutoffs;
@@ -17,6 +18,8 @@ use crate::OperationContext;
 /// How far ahead the catalog is closed, and how often.
 const AHEAD: Duration = Duration::from_millis(1_200);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(300);
+/// How far ahead it is closed for a commit with counters, in addition to four round trips. Half of that must be left.
+const COMMIT_AHEAD: Duration = Duration::from_millis(400);
 /// For how many intervals it stays closed after its last use.
 const RENEWALS: u32 = 200;
 /// How much of the clock's lead over the wall clock is added, beyond the least lead so far, which comes from another node's wall clock.
@@ -28,6 +31,9 @@ const LEAD_MS_MAX: i64 = 1_000;
 pub struct ClosedAhead {
     until: AtomicU64,
     wanted: Notify,
+    least_lead_ms: Mutex<Option<i64>>,
+    /// Commits that arrive during a renewal wait for it.
+    renewing: tokio::sync::Mutex<()>,
 }
 
 impl ClosedAhead {
@@ -39,7 +45,7 @@ impl ClosedAhead {
 
     /// Closes the catalog ahead while operations ask for it. Does not end.
     pub async fn keep(&self, cutoffs: &Cutoffs) {
-        let (mut renewals, mut least_lead_ms) = (0, i64::MAX);
+        let mut renewals = 0;
         loop {
             if renewals == 0 {
                 self.wanted.notified().await;
@@ -47,11 +53,8 @@ impl ClosedAhead {
             }
             let pause = tokio::time::sleep(RENEWAL_INTERVAL);
             renewals = if pays(cutoffs) { renewals - 1 } else { 0 };
-            let lead_ms = cutoffs.clock.lead_ms().max(0);
-            least_lead_ms = least_lead_ms.min(lead_ms);
+            let time = self.time_in(cutoffs, AHEAD);
             if renewals > 0 {
-                let lead_ms = lead_ms.min(least_lead_ms + LEAD_MS_MAX);
-                let time = cutoffs.clock.ahead_by(lead_ms + AHEAD.as_millis() as i64);
                 // After a failure, operations close the catalog themselves.
                 let _ = tokio::time::timeout(AHEAD, self.renew(cutoffs, time)).await;
             }
@@ -60,6 +63,30 @@ impl ClosedAhead {
                 renewals = RENEWALS;
             }
         }
+    }
+
+    /// The time up to which this node's copy of the catalog is complete. It lies beyond a commit that begins now, unless the voters do not answer.
+    pub async fn for_commit(&self, cutoffs: &Cutoffs) -> Timestamp {
+        let ahead = COMMIT_AHEAD + 4 * cutoffs.peers.longest_round_trip();
+        let needed = self.time_in(cutoffs, ahead / 2);
+        let renew = async {
+            let _renewing = self.renewing.lock().await;
+            if !self.covers(needed) {
+                self.renew(cutoffs, self.time_in(cutoffs, ahead)).await;
+            }
+        };
+        if !self.covers(needed) && !cutoffs.catalog.is_cut_off() {
+            let _ = tokio::time::timeout(ahead / 2, renew).await;
+        }
+        Timestamp::from_u64(self.until.load(Ordering::SeqCst))
+    }
+
+    /// The reading that the clock will have after a while.
+    fn time_in(&self, cutoffs: &Cutoffs, ahead: Duration) -> Timestamp {
+        let (lead_ms, mut least) = (cutoffs.clock.lead_ms().max(0), self.least_lead_ms.lock());
+        let least_ms = least.map_or(lead_ms, |least| least.min(lead_ms));
+        *least = Some(least_ms);
+        cutoffs.clock.ahead_by(lead_ms.min(least_ms + LEAD_MS_MAX) + ahead.as_millis() as i64)
     }
 
     async fn renew(&self, cutoffs: &Cutoffs, time: Timestamp) -> Option<()> {

@@ -391,6 +391,9 @@ pub enum Operation {
         )]
         Vec<bytes::Bytes>,
     ),
+    /// Locks the documents that the session has lost, from its transaction with this number on, for one that has no snapshot yet.
+    #[n(74)]
+    LockLost(#[n(0)] i64),
 }
 
 impl Operation {

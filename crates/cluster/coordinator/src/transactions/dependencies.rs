@@ -6,12 +6,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::CollectionRecord;
+use catalog::{CollectionRecord, CollectionState};
 use cluster::collation::use_default;
 use cluster::command::{CursorReply, FindCommand, ReadSpec, WriteCommand, WriteReply, WriteStatement};
+use cluster::context::read_time::ReadTime;
 use cluster::resolve::{owner_of, sole_shard};
 use cluster::{Cluster, OperationContext};
 use query::encoding::document_key;
+use replica::bugs::Bug;
 use shard::transactions::statements::address_of;
 
 /// Notes the documents of a find in its transaction. Returns whether its reply depends on no other.
@@ -59,6 +61,23 @@ pub(crate) fn depends_only_on_writes(cluster: &Cluster, command: &WriteCommand, 
         && (reply.n, reply.n_modified) == (count, updates)
         && statements.iter().all(takes_any)
         && (updates <= 1 || !may_pass_key())
+}
+
+/// Lets the counters of a commit change the versions up to which its statements would find the same collections. After a rename or a drop, that is none.
+pub(crate) async fn pin_names(cluster: &Cluster, at: &ReadTime) {
+    let Some((writes, then)) = at.writes.as_ref().zip(at.catalog.get()) else { return };
+    let until = cluster.cutoffs.closed_ahead.for_commit(&cluster.cutoffs).await;
+    let now = cluster.catalog.copy();
+    let is_same = |id| {
+        then.collection(id)
+            .zip(now.collection(id))
+            .is_some_and(|(then, now)| now.state == CollectionState::Active && then.revision == now.revision)
+    };
+    if cluster.host.has_bug(Bug::CounterPastRename) {
+        writes.set_names_until(base::Timestamp::from_u64(u64::MAX));
+    } else if writes.shards().iter().all(|shard| is_same(shard.collection)) {
+        writes.set_names_until(until);
+    }
 }
 
 /// The only documents that a read can return.

@@ -1,7 +1,7 @@
 //! Asks the primaries for the locks of documents that a transaction has written on this node's copies, or that are no longer its counters
-//! (`docs/decisions/158-transactions-on-the-router.md`).
+//! (`docs/decisions/158-transactions-on-the-router.md`), and for those that its session keeps losing (`docs/decisions/072-locks-for-progress.md`).
 //!
-//! Always holds: a refusal aborts the transaction at once. Any other failure only loses the lock.
+//! Always holds: a refusal for a written document aborts the transaction at once. Any other failure only loses the lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +10,17 @@ use std::time::Duration;
 use base::{Code, ShardId};
 use bytes::Bytes;
 use cluster::OperationContext;
-use cluster::context::read_time::ReadAt;
+use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::context::transaction::{Locking, Unlocked, WriteBuffer};
 use cluster::peer::Operation;
 use cluster::resolve::ShardRef;
+use query::staged::Owner;
 use replica::bugs::Bug;
 use shard::client::ShardCall;
+use shard::transactions::open::WRITE_WAIT_MAX;
 
 use super::Transactions;
+use super::losses::Losses;
 
 /// How long a primary may take to answer, in addition to its distance.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -34,24 +37,20 @@ impl Transactions {
         else {
             return;
         };
-        // A request carries none of the changes.
-        let bare = WriteBuffer::new(cluster.memory.reservation()).of_client(owner.id, owner);
-        bare.set_locking(Locking::WaitForYounger);
-        let cx = OperationContext {
-            at: ReadAt::Time(Arc::new(at.with_writes(Some(Arc::new(bare))))),
-            deadline: Some(cluster.clock.monotonic() + ANSWER_MAX + cluster.peers.longest_round_trip()),
-            session: cx.session,
-            connection: cx.connection,
-            ..OperationContext::default()
-        };
+        let cx = self.lock_context(cx, at, owner, ANSWER_MAX + cluster.peers.longest_round_trip());
+        let writes = at.writes.as_ref().map(Arc::downgrade).unwrap_or_default();
         let (dispatcher, registry) = (Arc::clone(&self.dispatcher), Arc::clone(&self.registry));
         cluster.spawner.spawn(Box::pin(async move {
             let (cluster, _pending) = (dispatcher.cluster(), pending);
             let (shards, calls) = lock_calls(&cluster.catalog.copy(), &unlocked);
             for (shard, answer) in shards.into_iter().zip(dispatcher.call_each(&cx, calls).await) {
                 if answer.is_err_and(|error| error.code == Code::WRITE_CONFLICT) {
-                    registry.refuse(owner.id);
                     let increments = unlocked.iter().filter(|own| own.shard == shard && own.is_increment);
+                    // An increment is about to be a counter, which a line would hold up.
+                    if increments.clone().next().is_none() {
+                        writes.upgrade().inspect(|writes| writes.note_lost(shard));
+                    }
+                    registry.refuse(owner.id);
                     let (contended, now) =
                         (&dispatcher.local().participant.contended, cluster.clock.monotonic());
                     increments
@@ -60,6 +59,38 @@ impl Transactions {
                 }
             }
         }));
+    }
+
+    /// Waits in line for the documents that a session has lost. The transaction goes on without those that it does not get in time.
+    pub(super) async fn lock_lost(&self, cx: &OperationContext, owner: Owner, losses: &Losses) {
+        let wait = WRITE_WAIT_MAX.min(Duration::from_millis(cx.time_left_ms(&self.cluster.clock) / 2));
+        let own = self.lock_context(cx, &ReadTime::new(owner.since, Vec::new()), owner, wait);
+        let (own, catalog) =
+            (OperationContext { interrupt: cx.interrupt.clone(), ..own }, self.cluster.catalog.copy());
+        for (record, placement) in losses.shards.iter().filter_map(|shard| catalog.placement(*shard)) {
+            let call =
+                ShardCall::new(ShardRef::of_placement(record, placement), Operation::LockLost(losses.first));
+            self.dispatcher.call_each(&own, vec![call]).await;
+        }
+    }
+
+    /// The context of a request for locks, which carries none of the changes.
+    fn lock_context(
+        &self,
+        cx: &OperationContext,
+        at: &ReadTime,
+        owner: Owner,
+        wait: Duration,
+    ) -> OperationContext {
+        let bare = WriteBuffer::new(self.cluster.memory.reservation()).of_client(owner.id, owner);
+        bare.set_locking(Locking::WaitForYounger);
+        OperationContext {
+            at: ReadAt::Time(Arc::new(at.with_writes(Some(Arc::new(bare))))),
+            deadline: Some(self.cluster.clock.monotonic() + wait),
+            session: cx.session,
+            connection: cx.connection,
+            ..OperationContext::default()
+        }
     }
 }
 

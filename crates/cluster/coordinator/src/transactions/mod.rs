@@ -12,6 +12,7 @@ pub(crate) mod dependencies;
 mod internal;
 mod large;
 mod locks;
+mod losses;
 mod registry;
 mod repeats;
 mod settled;
@@ -213,6 +214,8 @@ impl Transactions {
                 (write, chosen.at.writes().and_then(|writes| writes.owner()))
             {
                 // It promises the lock, also of a document that an earlier statement has written.
+                chosen.at.writes().inspect(|writes| writes.allow_counters(false));
+                self.request_locks(&chosen.cx);
                 self.registry.await_locks(owner.id).await;
                 if !self.is_open(cx) {
                     return Err(self.registry.abort_error(owner.id));
@@ -270,6 +273,13 @@ impl Transactions {
         namespace: Option<&Namespace>,
     ) -> Result<(Running, Arc<ReadTime>)> {
         let running = self.registry.begin(cx, id, self.cluster.clock.monotonic())?;
+        if let Some(losses) =
+            running.losses.as_ref().filter(|_| self.cluster.catalog.version().has(Feature::Lines))
+        {
+            let owner = Owner { id, since: self.cluster.clock.tick(), router: self.cluster.node };
+            self.registry.note_line(owner);
+            self.lock_lost(cx, owner, losses).boxed().await;
+        }
         let far = namespace.map(|namespace| self.read_times.bystanders_of(namespace)).unwrap_or_default();
         let chosen = self.read_times.choose(cx, Purpose::Transaction(&far)).await?;
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
@@ -338,6 +348,9 @@ impl Transactions {
                 // The commit goes on if its client disconnects. Otherwise a short timeout of a driver would abort the transaction,
                 // and others would wait for what it has prepared. The deadline and the limit of attempts still apply.
                 let cx = &OperationContext { interrupt: base::Interrupt::new(), ..cx.clone() };
+                if has_counters {
+                    dependencies::pin_names(&self.cluster, &at).boxed().await;
+                }
                 return match self.commit_shards(cx, id, &at).await {
                     Ok(()) => {
                         self.registry.enter(id, Phase::Committed);

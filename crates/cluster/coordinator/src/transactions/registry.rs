@@ -18,6 +18,7 @@ use query::staged::Owner;
 use query::transaction::TransactionId;
 use tokio::sync::{OwnedMutexGuard, watch};
 
+use super::losses::Losses;
 use super::{aborted, committed};
 
 /// Closes a client's cursor, if it is open.
@@ -131,6 +132,9 @@ struct Transaction {
     is_refused: bool,
     /// How many transactions of the session have failed in a row because they had counters, and when the last one has.
     counter_losses: (u32, MonoTime),
+    losses: Losses,
+    /// The time under which it has taken locks before its snapshot.
+    in_line_since: Option<Timestamp>,
     /// Held by the statement that runs.
     statement_lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -206,6 +210,8 @@ pub(crate) struct Running {
     pub(super) is_first: bool,
     /// For a first statement: whether its transaction may have counters.
     pub(super) may_count: bool,
+    /// For a first statement: the losses after which it waits in line.
+    pub(super) losses: Option<Box<Losses>>,
     pub(super) is_repeated: bool,
     pub(super) notes_collections: bool,
     is_complete: bool,
@@ -267,6 +273,7 @@ impl TransactionRegistry {
             number: id.number,
             is_first: false,
             may_count: false,
+            losses: None,
             is_repeated: false,
             notes_collections: false,
             is_complete: false,
@@ -293,9 +300,13 @@ impl TransactionRegistry {
         }
         self.memory.grow(OPEN_BYTES)?;
         self.started.fetch_add(1, Ordering::Relaxed);
-        let losses = sessions.get(&id.session).filter(|known| !matches!(known.phase, Phase::Committed));
-        let losses =
-            losses.map(|known| known.counter_losses).filter(|(_, last)| now.since(*last) < WITHOUT_COUNTERS);
+        let failed = sessions.get(&id.session).filter(|known| !matches!(known.phase, Phase::Committed));
+        let counter_losses =
+            failed.map(|known| known.counter_losses).filter(|(_, last)| now.since(*last) < WITHOUT_COUNTERS);
+        let repeated = failed.filter(|known| known.number == id.number);
+        let losses = failed.filter(|known| repeated.is_some() || known.losses.goes_on(known.number, now));
+        let losses = losses.map(|known| known.losses.clone()).unwrap_or_default();
+        let awaited = (losses.are_many() && repeated.is_none()).then(|| Box::new(losses.clone()));
         let transaction = Transaction {
             number: id.number,
             user: cx.user,
@@ -315,7 +326,9 @@ impl TransactionRegistry {
             watched: None,
             locking: None,
             is_refused: false,
-            counter_losses: losses.unwrap_or_default(),
+            counter_losses: counter_losses.unwrap_or_default(),
+            losses,
+            in_line_since: repeated.and_then(|known| known.in_line_since),
             statement_lock: Arc::default(),
         };
         let statement_lock =
@@ -323,7 +336,8 @@ impl TransactionRegistry {
         sessions.insert(id.session, transaction);
         let mut running = self.run(id, statement_lock);
         running.is_first = true;
-        running.may_count = losses.is_none_or(|(count, _)| count < COUNTER_LOSSES_MAX);
+        running.losses = awaited;
+        running.may_count = counter_losses.is_none_or(|(count, _)| count < COUNTER_LOSSES_MAX);
         Ok(running)
     }
 
@@ -421,6 +435,11 @@ impl TransactionRegistry {
             let shards = at.writes.iter().flat_map(|writes| writes.shards());
             known.written = Vec::from_iter(shards.map(|shard| shard.collection).collect::<BTreeSet<_>>());
         }
+        if let (Phase::Open(at), Phase::Aborted) = (&known.phase, &phase)
+            && let Some(shard) = at.writes.as_ref().and_then(|writes| writes.lost())
+        {
+            known.losses.note(known.number, shard, known.used);
+        }
         let counter = match phase {
             Phase::Committed => Some(&self.committed),
             Phase::Aborted => Some(&self.aborted),
@@ -443,6 +462,11 @@ impl TransactionRegistry {
 
     fn with<T>(&self, id: TransactionId, change: impl FnOnce(&mut Transaction) -> T) -> Option<T> {
         self.sessions.lock().get_mut(&id.session).filter(|known| known.number == id.number).map(change)
+    }
+
+    /// Lets a transaction keep the locks that it takes before its snapshot.
+    pub(super) fn note_line(&self, owner: Owner) {
+        self.with(owner.id, |known| known.in_line_since = Some(owner.since));
     }
 
     /// Notes a request for locks, until the result is dropped.
@@ -600,10 +624,11 @@ impl RunningTransactions for TransactionRegistry {
         };
         self.abort_if_old(known, now);
         // A first statement keeps its locks while it is repeated with a newer snapshot.
+        let is_own = |at: &ReadTime| at.time == since || known.in_line_since == Some(since);
         let needs_locks = match &known.phase {
             Phase::Starting => true,
-            Phase::Open(at) => at.time == since || !known.has_started,
-            Phase::Committing(at) => at.time == since && known.statement_lock.try_lock().is_err(),
+            Phase::Open(at) => is_own(at) || !known.has_started,
+            Phase::Committing(at) => is_own(at) && known.statement_lock.try_lock().is_err(),
             Phase::Aborted => known.may_restart && known.is_repeated,
             Phase::Committed => false,
         };

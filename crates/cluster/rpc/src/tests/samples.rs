@@ -333,7 +333,7 @@ fn operations() -> Vec<Operation> {
     operations.extend(explained());
     operations.push(Operation::NoteStrays(vec![0, u64::MAX]));
     let age = query::evaluate::ReservationAge { time: Timestamp { seconds: 5, counter: 6 }, hash: u64::MAX };
-    operations.push(Operation::Lock(vec![key()]));
+    operations.extend([Operation::Lock(vec![key()]), Operation::LockLost(i64::MAX)]);
     operations.push(Operation::CheckKeys(query::evaluate::KeyCheck {
         age,
         keys: index_keys(),

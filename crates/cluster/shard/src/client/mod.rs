@@ -157,6 +157,7 @@ impl ShardClient {
             }
             Err(failure) => {
                 self.note_failure(shard_ref.shard, node, &failure);
+                note_conflict(cx, shard_ref.shard, &failure);
                 Err(unanswered(failure))
             }
         }
@@ -240,6 +241,7 @@ impl ShardClient {
         let note = |((at, shard), answer): ((usize, ShardId), Result<OperationReply, PeerFailure>)| {
             let answer = answer.map_err(|failure| {
                 self.note_failure(shard, node, &failure);
+                note_conflict(cx, shard, &failure);
                 unanswered(failure)
             });
             if answer.is_ok() {
@@ -497,6 +499,12 @@ impl ShardClient {
             }
             _ => {}
         }
+    }
+}
+
+fn note_conflict(cx: &OperationContext, shard: ShardId, failure: &PeerFailure) {
+    if matches!(failure, PeerFailure::Refused { error, .. } if error.code == Code::WRITE_CONFLICT) {
+        cx.at.writes().inspect(|writes| writes.note_lost(shard));
     }
 }
 

@@ -1,7 +1,7 @@
 //! The documents whose increments are counters, as far as this node has seen (`docs/decisions/159-counters.md`).
 //!
-//! The node that evaluates a statement decides whether it is a counter. The node of the primary lets counters wait for a session that needs
-//! the exact value. Always holds: all of this only affects who waits and who loses, and it is bounded.
+//! The node that evaluates a statement decides whether it is a counter. Always holds: all of this only affects
+//! who waits and who loses, and it is bounded.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +11,10 @@ use base::{MonoTime, SessionId, ShardId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use query::transaction::TransactionId;
-use tokio::sync::Notify;
 
 /// A document is contended when so many transactions have lost it, and is forgotten after so long without a sign of that.
 const LOSERS_MIN: usize = 3;
 const REMEMBERED: Duration = Duration::from_secs(2);
-/// For how long counters wait for a session that has lost their document twice.
-const FAVOUR: Duration = Duration::from_secs(1);
 /// Most documents that are remembered, and the longest key.
 const DOCUMENTS_MAX: usize = 1_024;
 const KEY_BYTES_MAX: usize = 1_024;
@@ -28,7 +25,6 @@ pub struct Contended {
     /// Spares most transactions the lock.
     has_any: AtomicBool,
     documents: Mutex<BTreeMap<(ShardId, Bytes), Document>>,
-    favour_ended: Notify,
 }
 
 #[derive(Default)]
@@ -38,9 +34,8 @@ struct Document {
     losers: Vec<TransactionId>,
     uses: u32,
     last_user: Option<SessionId>,
-    /// On the node of the primary, once a counter has come with its commit: the last transactions that have lost to counters.
-    outrun: Option<Vec<TransactionId>>,
-    favoured: Option<(SessionId, MonoTime)>,
+    /// On the node of the primary: whether a counter has come with its commit.
+    has_commits: bool,
     /// Until then, the first statement of a transaction takes the lock, because one without the lock has lost to counters.
     is_locked_until: MonoTime,
 }
@@ -75,56 +70,16 @@ impl Contended {
         })?
     }
 
-    /// Notes that a counter has come to its primary. Returns until when it has to wait for another session.
-    pub(super) fn admit(
-        &self,
-        now: MonoTime,
-        shard: ShardId,
-        key: &Bytes,
-        session: SessionId,
-    ) -> Option<MonoTime> {
-        self.note_won(now, shard, key, session);
-        self.renew(now, shard, key, |document| {
-            document.outrun.get_or_insert_default();
-            document.favoured.map(|(_, until)| until).filter(|until| now < *until)
-        })?
-    }
-
-    /// Resolves when counters no longer wait for some session.
-    pub(super) fn favour_ended(&self) -> tokio::sync::futures::Notified<'_> {
-        self.favour_ended.notified()
-    }
-
-    /// Notes that a transaction has lost a document that it needs unchanged. After the second loss of its session, counters wait for it.
-    pub(super) fn note_outrun(&self, now: MonoTime, shard: ShardId, key: &Bytes, loser: TransactionId) {
-        self.with(now, shard, key, |Document { outrun, favoured, .. }| {
-            let Some(outrun) = outrun else { return };
-            let has_lost = outrun.iter().any(|earlier| earlier.session == loser.session && *earlier != loser);
-            if has_lost && favoured.is_none_or(|(_, until)| until <= now) {
-                *favoured = Some((loser.session, now + FAVOUR));
-            }
-            if !outrun.contains(&loser) {
-                outrun.insert(0, loser);
-                outrun.truncate(2 * LOSERS_MIN);
-            }
-        });
+    /// Notes that a counter has come to its primary.
+    pub(super) fn note_commit(&self, now: MonoTime, shard: ShardId, key: &Bytes) {
+        self.renew(now, shard, key, |document| document.has_commits = true);
     }
 
     /// Notes that a transaction has lost a document that it has written without a lock. Its next attempt may come in any session.
     pub(super) fn note_unlocked_loss(&self, now: MonoTime, shard: ShardId, key: &Bytes) {
         self.with(now, shard, key, |document| {
-            if document.outrun.is_some() {
+            if document.has_commits {
                 document.is_locked_until = now + REMEMBERED;
-            }
-        });
-    }
-
-    /// Notes that a session needs no favour any more: it has the lock, or has come with its commit.
-    pub(super) fn note_won(&self, now: MonoTime, shard: ShardId, key: &Bytes, session: SessionId) {
-        self.with(now, shard, key, |Document { outrun, favoured, .. }| {
-            outrun.iter_mut().for_each(|outrun| outrun.retain(|loser| loser.session != session));
-            if favoured.take_if(|(favoured, _)| *favoured == session).is_some() {
-                self.favour_ended.notify_waiters();
             }
         });
     }
@@ -150,23 +105,19 @@ impl Contended {
     }
 
     /// The same for a document that is remembered from now on, if there is room.
-    fn renew<T>(
-        &self,
-        now: MonoTime,
-        shard: ShardId,
-        key: &Bytes,
-        change: impl FnOnce(&mut Document) -> T,
-    ) -> Option<T> {
+    fn renew(&self, now: MonoTime, shard: ShardId, key: &Bytes, change: impl FnOnce(&mut Document)) {
         let mut documents = self.documents.lock();
         if documents.get(&(shard, key.clone())).is_none_or(|document| document.until <= now) {
             documents.retain(|_, document| now < document.until);
-            (documents.len() < DOCUMENTS_MAX && key.len() <= KEY_BYTES_MAX).then_some(())?;
+            if documents.len() >= DOCUMENTS_MAX || key.len() > KEY_BYTES_MAX {
+                return;
+            }
         }
         self.has_any.store(true, Ordering::Relaxed);
         // The key may be a part of a large buffer.
         let document = documents.entry((shard, Bytes::copy_from_slice(key))).or_default();
         document.until = now + REMEMBERED;
-        Some(change(document))
+        change(document);
     }
 }
 
@@ -213,7 +164,7 @@ mod tests {
         let contended = lost_by(&[1, 2, 3]);
         contended.note_unlocked_loss(at(0), SHARD, &KEY);
         assert!(counts(&contended, 0, 1, true), "no counter has been committed");
-        contended.admit(at(0), SHARD, &KEY, transaction(1).session);
+        contended.note_commit(at(0), SHARD, &KEY);
         contended.note_unlocked_loss(at(0), SHARD, &KEY);
         assert_eq!([true, false].map(|may_wait| counts(&contended, 1_000, 2, may_wait)), [false, true]);
         assert!(counts(&contended, 2_000, 1, true));

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Error, Result, ShardId};
+use base::{Code, Error, Result, ShardId, Timestamp};
 use cluster::context::read_time::ReadTime;
 use cluster::context::transaction::{Counter, Counting};
 use cluster::resolve::ShardRef;
@@ -107,7 +107,6 @@ impl Participant {
             let (now, documents) =
                 (self.cluster.clock.monotonic(), documents.iter().flat_map(|all| all.iter()));
             for DocumentChange { key, .. } in documents {
-                self.contended.note_outrun(now, shard_ref.shard, key, id);
                 self.contended.note_unlocked_loss(now, shard_ref.shard, key);
             }
         }
@@ -138,8 +137,8 @@ impl Participant {
                 }
             }
             for ParsedCounter { key, .. } in counters {
+                self.contended.note_commit(self.cluster.clock.monotonic(), shard, key);
                 let turn = async {
-                    self.await_favoured(shard, key, id).await;
                     let writing = self.open.begin_write(shard, Some(key));
                     Ok::<_, Error>((writing, self.open.await_turn(cx, shard, key, id).await?))
                 };
@@ -161,18 +160,12 @@ impl Participant {
         }
     }
 
-    /// Waits while another session needs a counter unchanged.
-    async fn await_favoured(&self, shard: ShardId, key: &bytes::Bytes, id: TransactionId) {
-        loop {
-            let mut ended = std::pin::pin!(self.contended.favour_ended());
-            ended.as_mut().enable();
-            let now = self.cluster.clock.monotonic();
-            let Some(until) = self.contended.admit(now, shard, key, id.session) else { return };
-            let _ = tokio::time::timeout(until.since(now), ended).await;
-        }
-    }
-
-    fn parse_counter(&self, cx: &OperationContext, counter: Counter) -> Result<ParsedCounter> {
+    fn parse_counter(
+        &self,
+        cx: &OperationContext,
+        counter: Counter,
+        until: Timestamp,
+    ) -> Result<ParsedCounter> {
         let Counter { key, statement, bypasses_validator, .. } = counter;
         let variables = self.cluster.contexts.for_parse(cx, statement.target.parse_variables());
         let filter = match self.cluster.host.has_bug(Bug::CounterWithoutFilter) {
@@ -180,11 +173,11 @@ impl Participant {
             false => Arc::new(statement.target.parse_filter(&variables)?).for_recheck(),
         };
         let update = Arc::new(statement.parse_update(&variables)?);
-        Ok(ParsedCounter { key, filter, update, variables, bypasses_validator })
+        Ok(ParsedCounter { key, filter, update, variables, bypasses_validator, until })
     }
 
     /// The documents that the transaction has changed, with their versions in its snapshot. `None` if the shard has lost its
-    /// state at that time, or if counters cannot rely on that state.
+    /// state at that time.
     async fn transaction_changes(
         &self,
         cx: &OperationContext,
@@ -192,7 +185,7 @@ impl Participant {
         at: &ReadTime,
     ) -> Result<Option<TransactionChanges>> {
         let Some(writes) = &at.writes else { return Ok(None) };
-        let Counting { counters, reads } = writes.counting_in(shard_ref.shard);
+        let Counting { counters, reads, names_until } = writes.counting_in(shard_ref.shard);
         let only_read = || (!reads.is_empty()).then(Arc::default);
         let Some(written) = writes.changes_of(shard_ref.shard).or_else(only_read) else { return Ok(None) };
         let (snapshot, state) =
@@ -203,10 +196,6 @@ impl Participant {
                 }
                 Err(error) => return Err(error),
             };
-        if state.epoch != shard_ref.since && writes.is_counting(shard_ref.shard) {
-            // After a rename, the statements would now find another collection.
-            return Ok(None);
-        }
         let snapshot = match self.cluster.host.has_bug(Bug::VersionsNotCompared) {
             true => self.cluster.replicas.shard_of(shard_ref)?.read().await?.0,
             false => snapshot,
@@ -236,7 +225,7 @@ impl Participant {
             events,
             counters: counters
                 .into_iter()
-                .map(|counter| self.parse_counter(cx, counter))
+                .map(|counter| self.parse_counter(cx, counter, names_until))
                 .collect::<Result<_>>()?,
         }))
     }

@@ -2,6 +2,8 @@
 //!
 //! Always holds: a statement that has got its locks has seen that its documents still have the versions of the snapshot.
 
+use std::time::Duration;
+
 use base::{Code, Result};
 use bytes::Bytes;
 use cluster::OperationContext;
@@ -78,8 +80,14 @@ impl Participant {
             return Ok(());
         }
         let locked = self.lock(cx, shard_ref, evaluated.snapshot, writes, &keys).await;
-        if let Some((owner, key)) = increment.filter(|_| is_conflict(&locked)) {
-            self.contended.note_lost_increment(now, shard, key, owner.id);
+        match increment.filter(|_| is_conflict(&locked)) {
+            // It is about to be a counter, which a line would hold up.
+            Some((owner, key)) => {
+                self.contended.note_lost_increment(now, shard, key, owner.id);
+                self.losses.forget(owner.id);
+            }
+            None if is_conflict(&locked) => writes.note_lost(shard),
+            None => {}
         }
         locked
     }
@@ -119,7 +127,13 @@ impl Participant {
         if let Some((owner, locking)) = locker {
             let contended = self.open.try_lock(owner, shard_ref.shard, keys);
             if !contended.is_empty() {
-                self.open.lock(cx, (owner, locking), shard_ref.shard, contended).boxed().await?;
+                let limit = if locking == Locking::NoWait { Duration::ZERO } else { STATEMENT_WAIT_MAX };
+                let locked =
+                    self.open.lock(cx, (owner, locking, limit), shard_ref.shard, contended).boxed().await;
+                if let Some(key) = contended.first().filter(|_| is_conflict(&locked)) {
+                    self.losses.note(owner.id, shard_ref.shard, key);
+                }
+                locked?;
             }
             if self.open.may_be_written(shard_ref.shard, keys) {
                 // A write that has not seen the lock must fail this statement, which may be repeated, and not the commit.
@@ -150,14 +164,12 @@ impl Participant {
             }
         }
         let (now, _) = self.views.with_committed(now);
-        let (time, id) = (self.cluster.clock.monotonic(), writes.owner().map(|owner| owner.id));
         for key in keys {
             let differs = || Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
             if self.cluster.replicas.step(shard_ref.shard, differs())? {
-                id.inspect(|id| self.contended.note_outrun(time, shard_ref.shard, key, *id));
+                writes.owner().inspect(|owner| self.losses.note(owner.id, shard_ref.shard, key));
                 return Err(conflict());
             }
-            id.inspect(|id| self.contended.note_won(time, shard_ref.shard, key, id.session));
         }
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! This node's part in work that spans shards: transactions, and the keys of global unique indexes.
 //!
 //! A statement of a transaction is evaluated on its snapshot (`statements`), and locks its documents (`locking`, `open`), unless they are `contended`.
+//! A session that keeps losing documents waits for them (`line`).
 //! The commit checks them (`ending`). A large transaction stages its changes (`areas`).
 //! New unique keys are looked up in the other shards that may have them (`unique`).
 
 mod areas;
 pub mod contended;
 mod ending;
+mod line;
 mod locking;
 pub mod open;
 pub mod statements;
@@ -29,6 +31,7 @@ pub struct Participant {
     pub(crate) open: Arc<open::OpenTransactions>,
     /// The documents whose increments are counters.
     pub contended: contended::Contended,
+    losses: line::Losses,
 }
 
 impl Participant {
@@ -45,6 +48,7 @@ impl Participant {
             directory: Arc::clone(directory),
             open: open::OpenTransactions::new(cluster),
             contended: contended::Contended::default(),
+            losses: line::Losses::default(),
         }
     }
 }

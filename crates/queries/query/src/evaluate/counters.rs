@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use base::Timestamp;
 use bytes::Bytes;
 use document::filter::Filter;
 use document::update::Update;
@@ -36,6 +37,8 @@ pub struct ParsedCounter {
     pub variables: Variables,
     /// Whether the document is not validated.
     pub bypasses_validator: bool,
+    /// The time of the latest version that it may change.
+    pub until: Timestamp,
 }
 
 /// Whether an update may be evaluated again. Other shards rely on the unique keys of its first evaluation, and its event on the shard key.
@@ -72,6 +75,10 @@ pub(super) fn renew<'c>(
         let at = changes.documents.binary_search_by(|change| change.key.cmp(key)).map_err(|_| conflict())?;
         if changes.documents.get(at).is_some_and(|change| change.version == Some(stored.commit)) {
             continue;
+        }
+        // An index may have become unique since the statement.
+        if stored.commit > increment.until || !may_be_counter(step.state, &increment.update) {
+            return Err(conflict().into());
         }
         let TransactionChanges { documents, events, .. } = renewed.to_mut();
         let change = Arc::make_mut(documents).get_mut(at).ok_or_else(conflict)?;

@@ -6,6 +6,7 @@ use base::NodeId;
 use bson::{Document, doc};
 use futures::future::join_all;
 use futures::join;
+use query::transaction::TransactionStep;
 use router::FIRST_NODE;
 
 use super::Outcome;
@@ -17,6 +18,7 @@ use super::replacements::rename;
 use super::sessions::Session;
 use crate::cluster::client::update_statement;
 use crate::rpc::CallFailure;
+use crate::world::gates::Effect;
 use crate::world::sleep_ms;
 
 /// A router without copies, one that follows both shards, and the leader of each.
@@ -76,13 +78,77 @@ pub(super) async fn two_transactions_read_their_counter(fixture: &Fixture) -> Ou
     fixture.expect(PARTICIPANT, &[1]).await
 }
 
-pub(super) async fn a_collection_is_renamed_that_was_read(fixture: &Fixture) -> Outcome {
-    let mut session = fixture.session(contend(fixture).await?);
+/// The transaction has read the collection or written to it. It loses its name before the commit is sent, or after it was prepared.
+pub(super) async fn a_collection_is_renamed_that_was_used(fixture: &Fixture) -> Outcome {
+    let (world, node) = (&fixture.world, contend(fixture).await?);
+    let mut session = fixture.session(node);
     session.find(ANCHOR, &doc! { "_id": 0 }).await?;
+    if world.chance(50) {
+        session.update(ANCHOR, doc! { "_id": 0 }, doc! { "$set": { "seen": true } }).await?;
+    }
     session.update(PARTICIPANT, doc! { "_id": 0 }, one_more()).await?;
-    rename(fixture, ANCHOR, "renamed").await?;
+    // A gate holds only what goes to another node, and a staged transaction keeps writers waiting for as long as its router works.
+    let can_be_late = [ROUTER, FIRST_NODE].contains(&node) && world.options.staging_threshold().is_none();
+    let gate = (can_be_late && world.chance(70))
+        .then(|| fixture.gate_steps(Effect::Hold, |step| matches!(step, TransactionStep::Commit(_))));
+    let overtake = async || {
+        rename(fixture, ANCHOR, "renamed").await?;
+        fixture.write(PARTICIPANT, increment()).await.map(drop)
+    };
+    let (is_committed, overtaken) = match gate {
+        Some(gate) => join!(session.commit(), async {
+            gate.reached().await;
+            let _held = gate;
+            overtake().await
+        }),
+        None => {
+            let overtaken = overtake().await;
+            (session.commit().await, overtaken)
+        }
+    };
+    overtaken?;
+    expect("whether the transaction is committed", is_committed, false)
+}
+
+/// The reply of `findAndModify` promises the lock and the current value.
+pub(super) async fn a_counter_is_changed_before_find_and_modify(fixture: &Fixture) -> Outcome {
+    let mut session = fixture.session(contend(fixture).await?);
+    session.update(PARTICIPANT, doc! { "_id": 0 }, one_more()).await?;
+    sleep_ms(100).await;
     fixture.write(PARTICIPANT, increment()).await?;
-    expect("whether the transaction is committed", session.commit().await, false)
+    let modified = session.find_and_modify(PARTICIPANT, increment()).await;
+    expect("whether an outdated value was returned", modified.is_ok(), false)
+}
+
+/// Others change the document several times during each attempt of a slow transaction.
+pub(super) async fn a_slow_transaction_waits_in_line(fixture: &Fixture) -> Outcome {
+    const ATTEMPTS_MAX: usize = 6;
+    let (world, has_ended) = (&fixture.world, Cell::new(false));
+    fixture.upgrade().await?;
+    let others_read = world.chance(50);
+    let attempt = async |session: &mut Session<'_>, reads: bool, pause_ms: u64, change: Document| {
+        session.renew();
+        let has_read = !reads || session.find(PARTICIPANT, &doc! { "_id": 0 }).await.is_ok();
+        sleep_ms(pause_ms).await;
+        has_read
+            && session.update(PARTICIPANT, doc! { "_id": 0 }, change).await.is_ok()
+            && session.commit().await
+    };
+    let hurry = async |node| {
+        let mut session = fixture.session(node);
+        while !has_ended.get() {
+            attempt(&mut session, others_read, 5, one_more()).await;
+        }
+    };
+    let (_, has_won) = join!(join_all(NODES.map(hurry)), async {
+        let (mut session, mut has_won) = (fixture.session(world.pick(&NODES)), false);
+        for _ in 0..ATTEMPTS_MAX {
+            has_won = has_won || attempt(&mut session, true, 700, doc! { "$set": { "slow": true } }).await;
+        }
+        has_ended.set(true);
+        has_won
+    });
+    expect("whether the slow transaction was committed", has_won, true)
 }
 
 /// The scan makes the counter an ordinary write, so the transaction needs the lock after all.

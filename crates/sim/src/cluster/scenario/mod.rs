@@ -195,7 +195,7 @@ const CONTENTION_SCENARIOS: &[(&str, Scenario)] = scenarios![
     counters::three_buyers_want_two_seats,
     counters::a_guard_prevents_write_skew,
     counters::two_transactions_read_their_counter,
-    counters::a_collection_is_renamed_that_was_read,
+    counters::a_collection_is_renamed_that_was_used,
     counters::a_scan_follows_an_increment,
     counters::all_seats_are_sold_once_during_a_crash,
     claims::a_document_stays_the_first_match,

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use base::{NodeId, Result, SessionId};
 use bson::Document;
-use router::command::{FindCommand, ReadSpec, WriteStatement};
+use router::command::{FindAndModifyCommand, FindCommand, ReadSpec, WriteStatement};
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{OperationContext, ReadBackend, Router, TransactionBackend, aborts_transaction};
+use router::{OperationContext, ReadBackend, Router, TransactionBackend, WriteBackend, aborts_transaction};
 
 use super::fixture::{Fixture, OTHER_ROUTER};
 use crate::cluster::client::{encode, namespace, update_statement};
@@ -80,6 +80,27 @@ impl Session<'_> {
         let ask = |router: Arc<Router>| async move { Ok(router.recovery_token(&cx).to_document()) };
         self.token = Some(self.fixture.call(self.node, ask).await?).filter(|token| !token.is_empty());
         Ok(reply.n == 1)
+    }
+
+    pub(super) async fn find_and_modify(
+        &mut self,
+        collection: &str,
+        statement: WriteStatement,
+    ) -> Result<(), CallFailure> {
+        let (cx, command) = (
+            self.context(),
+            FindAndModifyCommand {
+                namespace: namespace(collection),
+                statement,
+                returns_new: true,
+                projection: None,
+            },
+        );
+        self.has_begun = true;
+        self.fixture
+            .call(self.node, |router| async move { router.find_and_modify(&cx, command).await })
+            .await
+            .map(drop)
     }
 
     /// Sends the commit to a node, and then to another router until an answer tells whether the transaction is committed.

@@ -60,6 +60,9 @@ pub struct Counting {
         decode_with = "query::cbor::decode_document_keys"
     )]
     pub reads: Vec<Bytes>,
+    /// Up to this time, the collections of the transaction are known to keep their names. No counter is committed over a later version.
+    #[n(2)]
+    pub names_until: Timestamp,
 }
 
 /// What a buffer knows of its counters.
@@ -91,7 +94,7 @@ impl Counters {
 
     /// What the reply of a shard carries.
     pub(super) fn take_reply(&mut self) -> Option<Box<Counting>> {
-        self.of_shards.pop_first().map(|(_, counters)| Box::new(Counting { counters, reads: Vec::new() }))
+        self.of_shards.pop_first().map(|(_, counters)| Box::new(Counting { counters, ..Counting::default() }))
     }
 
     fn has_room(&self) -> bool {
@@ -137,7 +140,8 @@ impl WriteBuffer {
         state.take_ordinary(bug);
         let Counters { are_allowed, of_shards, reads, settled, .. } = &mut state.counters;
         let own = std::mem::take(of_shards).into_iter().filter(|(_, counters)| !counters.is_empty());
-        *settled = own.map(|(shard, counters)| (shard, Counting { counters, reads: Vec::new() })).collect();
+        *settled =
+            own.map(|(shard, counters)| (shard, Counting { counters, ..Counting::default() })).collect();
         let (has_any, reads) = (!settled.is_empty(), std::mem::take(reads));
         *are_allowed = false;
         if has_any && !bug.is(Bug::CounterWithoutReads) {
@@ -149,6 +153,12 @@ impl WriteBuffer {
             }
         }
         has_any
+    }
+
+    /// Gives the settled counters their [`Counting::names_until`].
+    pub fn set_names_until(&self, time: Timestamp) {
+        let settled = &mut self.state.lock().counters.settled;
+        settled.values_mut().filter(|own| !own.counters.is_empty()).for_each(|own| own.names_until = time);
     }
 
     /// Whether the commit in a shard has counters, or reads on which counters depend.

@@ -58,6 +58,10 @@ pub(super) fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
         caching: Some(router::transaction::Caching { since: Some(1), version: u64::MAX }),
         closed: Some(LogIndex(COUNTER_MAX)),
         settled: Some(vec![owner().id]),
-        counting: Some(Box::new(Counting { counters: counters.collect(), reads: vec![key()] })),
+        counting: Some(Box::new(Counting {
+            counters: counters.collect(),
+            reads: vec![key()],
+            names_until: time,
+        })),
     }
 }

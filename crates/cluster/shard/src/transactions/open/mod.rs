@@ -32,7 +32,7 @@ use self::table::{Ahead, DocumentId, LockTable, QueuePosition, of_session};
 use self::waits::{LockWait, Waits};
 
 /// How long a plain command waits for open transactions in all. A program may itself keep the transaction open.
-const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
+pub const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The same for a statement of a transaction.
 pub(crate) const STATEMENT_WAIT_MAX: Duration = Duration::from_millis(100);
 /// How long a router may take to answer somebody who waits.
@@ -258,15 +258,14 @@ impl OpenTransactions {
         })
     }
 
-    /// Locks those. Fails with `WriteConflict` (112) if another transaction keeps one.
+    /// Locks those. Fails with `WriteConflict` (112) if another transaction keeps one for longer than the `limit`.
     pub async fn lock(
         self: &Arc<Self>,
         cx: &OperationContext,
-        (owner, locking): (Owner, Locking),
+        (owner, locking, limit): (Owner, Locking, Duration),
         shard: ShardId,
         mut keys: &[Bytes],
     ) -> Result<()> {
-        let limit = if locking == Locking::NoWait { Duration::ZERO } else { STATEMENT_WAIT_MAX };
         let waits_for = |ahead| match (locking, ahead) {
             (Locking::WaitForYounger, Ahead::Holder { owner: holder, .. }) => {
                 (owner.since, owner.id) < (holder.since, holder.id)
