@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use base::{Code, CollectionId, Epoch, SessionId, ShardId, Timestamp};
 use bson::{Document, doc};
-use document::{DocBuf, HashRange, Value};
+use document::{DocBuf, HashRange, ShardKey, Value, Variables};
 use query::evaluate::{
-    Outcome, ReturnDocument, ShardCommand, ShardReply, TransactionChanges, TransactionCommand,
+    Outcome, ParsedCounter, ReturnDocument, ShardCommand, ShardReply, TransactionChanges, TransactionCommand,
+    WriteOp,
 };
+use query::state::ShardState;
 use query::transaction::{Decision, DocumentChange, ShardAddress, TransactionId, TransactionStep, version};
 
 use crate::shard::{Shard, insert_op, namespace, request};
@@ -84,6 +86,41 @@ fn a_transaction_is_committed_unless_a_document_was_changed_since_its_snapshot()
     // A repeated commit has the recorded outcome, whatever has changed since.
     assert_eq!(step(&mut shard, 1, commit(), None), Ok(ShardReply::Decided(Decision::Settled)));
     assert!(shard.validate().is_valid());
+}
+
+#[test]
+fn a_counter_is_evaluated_again_unless_it_changes_a_unique_key_or_the_shard_key_or_comes_too_late() {
+    let commit_over_other = |field: &str, until: u64| {
+        let shard_key = ShardKey::new(["key"]);
+        let mut shard =
+            Shard::with_state(ShardState { shard_key, ..ShardState::new(CollectionId(1), Epoch(1)) });
+        let document = doc! { "_id": 1, "key": 1, "unique": 1, "plain": 1 };
+        shard.write(request(vec![insert_op(&document)]));
+        // What the first evaluation has made is replaced.
+        let mut written = changes(&shard, &[(1, Some(document))]);
+        let update = |shard: &Shard, change: Document| {
+            shard.update_op(&doc! { "_id": 1 }, &change, false, None, ReturnDocument::None).expect("valid")
+        };
+        let by = i32::from(field != "key");
+        let change = doc! { "$inc": { "n": 1, field: by } };
+        let WriteOp::Update { filter, update: change, .. } = update(&shard, change) else { unreachable!() };
+        written.counters.push(ParsedCounter {
+            key: written.documents[0].key.clone(),
+            filter,
+            update: change,
+            variables: Variables::default(),
+            bypasses_validator: false,
+            until: Timestamp::from_u64(until),
+        });
+        shard.create_index(&doc! { "unique": 1 }, true).expect("no duplicates");
+        shard.write(request(vec![update(&shard, doc! { "$inc": { "n": 10 } })]));
+        let refusal = code(step(&mut shard, 1, TransactionStep::Commit(Vec::new()), Some(written)));
+        (refusal, shard.documents()[0].get_i32("n").expect("incremented"))
+    };
+    assert_eq!(commit_over_other("plain", u64::MAX), (None, 11));
+    for (field, until) in [("unique", u64::MAX), ("key", u64::MAX), ("plain", 1)] {
+        assert_eq!(commit_over_other(field, until), (Some(Code::WRITE_CONFLICT), 10), "{field}");
+    }
 }
 
 #[test]

@@ -477,8 +477,14 @@ impl Transactions {
         if shards.is_empty() {
             return Ok(());
         }
-        let send = |shard| self.step_shard(cx, id, shard, &step, at);
-        join_all(shards.iter().map(send)).await.into_iter().collect()
+        let mut found = Vec::new();
+        for shard in shards {
+            found.extend(self.find_written(id, shard, at).await);
+        }
+        let first = self.commits.step_together(cx, id, found, &step, Some(at)).boxed().await;
+        let left = shards.iter().filter(|shard| !first.contains_key(&shard.shard));
+        let later = join_all(left.map(|shard| self.step_shard(cx, id, shard, &step, at))).await;
+        first.into_values().chain(later).collect()
     }
 
     /// Finds a shard that the transaction has written to. Fails with `NoSuchTransaction` (251) if it cannot take these writes any more.

@@ -2,25 +2,28 @@
 //!
 //! Everything here can be repeated by any node. Always holds: a shard learns an outcome only from the anchor's decision.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Code, Error, Result, Timestamp};
+use base::{Code, Error, Result, ShardId, Timestamp};
 use catalog::{CollectionRecord, CollectionState};
 use cluster::OperationContext;
 use cluster::command::ReadPreference;
 use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of};
-use cluster::retry::Retries;
+use cluster::retry::{Retries, is_worth_retrying};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt};
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 
-use super::{ShardClient, unexpected};
+use super::{ShardCall, ShardClient, unexpected};
 
 /// Most shards that are asked at a time for a transaction whose anchor is unknown.
 const ASKED_MAX: usize = 32;
+/// Most bytes of a step whose shards share calls.
+const TOGETHER_BYTES_MAX: u64 = 1 << 20;
 
 /// What a shard that took part in a transaction has become.
 pub enum ShardFate {
@@ -81,18 +84,37 @@ impl CommitClient {
         step: TransactionStep,
         at: Option<&Arc<ReadTime>>,
     ) -> Result<Option<Decision>> {
-        let cx = OperationContext {
-            at: at.map_or(ReadAt::Now, |at| ReadAt::Time(Arc::clone(at))),
-            session: Some(id.session),
-            txn_number: Some(id.number),
-            reads: ReadPreference::default(),
-            ..cx.clone()
-        };
+        let cx = step_context(cx, id, at);
         match self.0.attempt(&cx, shard_ref, Operation::Transaction(step)).await? {
             OperationReply::Decided(decision) => Ok(Some(decision)),
             OperationReply::Reconciled => Ok(None),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// Makes one attempt at a step that decides nothing, with one call for each node. Returns the shards that need no further attempt.
+    pub async fn step_together(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+        shard_refs: Vec<ShardRef>,
+        step: &TransactionStep,
+        at: Option<&Arc<ReadTime>>,
+    ) -> BTreeMap<ShardId, Result<()>> {
+        // Each part of a call may carry the unique keys of all.
+        let bytes = at.and_then(|at| at.writes.as_ref()).map_or(0, |writes| writes.size().bytes);
+        if shard_refs.len() < 2 || bytes * shard_refs.len() as u64 > TOGETHER_BYTES_MAX {
+            return BTreeMap::new();
+        }
+        let shards = Vec::from_iter(shard_refs.iter().map(|shard_ref| shard_ref.shard));
+        let call = |shard_ref| ShardCall::new(shard_ref, Operation::Transaction(step.clone()));
+        let (cx, calls) = (step_context(cx, id, at), shard_refs.into_iter().map(call).collect());
+        let answers = self.0.attempt_all(&cx, calls).boxed().await.into_iter().map(|answer| answer.map(drop));
+        shards
+            .into_iter()
+            .zip(answers)
+            .filter(|(_, answer)| !answer.as_ref().is_err_and(is_worth_retrying))
+            .collect()
     }
 
     /// Asks the anchor whether it has committed a transaction. If not, it never will. `None` if the anchor was dropped.
@@ -208,8 +230,16 @@ impl CommitClient {
         committed: Option<Timestamp>,
     ) -> Result<()> {
         let cx = OperationContext::default();
-        let told = join_all(others.iter().map(|shard| self.resolve(&cx, id, shard, committed))).await;
-        told.into_iter().collect()
+        let mut same = Vec::new();
+        for shard in others {
+            if let Ok(ShardFate::Same(shard_ref)) = self.find_shard(shard).await {
+                same.push(shard_ref);
+            }
+        }
+        let first = self.step_together(&cx, id, same, &TransactionStep::Resolve(committed), None).await;
+        let left = others.iter().filter(|shard| !first.contains_key(&shard.shard));
+        let told = join_all(left.map(|shard| self.resolve(&cx, id, shard, committed))).await;
+        first.into_values().chain(told).collect()
     }
 
     /// Lets the anchor forget a transaction after all other shards have written its documents.
@@ -223,5 +253,15 @@ impl CommitClient {
                 Ok(())
             }
         }
+    }
+}
+
+fn step_context(cx: &OperationContext, id: TransactionId, at: Option<&Arc<ReadTime>>) -> OperationContext {
+    OperationContext {
+        at: at.map_or(ReadAt::Now, |at| ReadAt::Time(Arc::clone(at))),
+        session: Some(id.session),
+        txn_number: Some(id.number),
+        reads: ReadPreference::default(),
+        ..cx.clone()
     }
 }

@@ -200,6 +200,8 @@ const CONTENTION_SCENARIOS: &[(&str, Scenario)] = scenarios![
     counters::all_seats_are_sold_once_during_a_crash,
     claims::a_document_stays_the_first_match,
     claims::the_queue_runs_empty,
+    counters::a_counter_is_changed_before_find_and_modify,
+    counters::a_slow_transaction_waits_in_line,
 ];
 
 const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![

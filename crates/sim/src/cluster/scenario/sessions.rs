@@ -89,12 +89,7 @@ impl Session<'_> {
     ) -> Result<(), CallFailure> {
         let (cx, command) = (
             self.context(),
-            FindAndModifyCommand {
-                namespace: namespace(collection),
-                statement,
-                returns_new: true,
-                projection: None,
-            },
+            FindAndModifyCommand { namespace: namespace(collection), statement, return_new: true },
         );
         self.has_begun = true;
         self.fixture
