@@ -44,7 +44,7 @@ impl Queueing {
 
 /// Whether an attempt has ended that way.
 pub(in crate::writes) fn is_outrun<T>(outcome: &Result<T>) -> bool {
-    outcome.as_ref().is_err_and(|error| error.message == OUTRUN)
+    outcome.as_ref().is_err_and(|error| error.code == Code::STALE_CONFIG && error.message == OUTRUN)
 }
 
 /// `None` if the filter is invalid.
