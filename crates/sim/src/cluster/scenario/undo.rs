@@ -17,7 +17,7 @@ use super::fixture::{
     ANCHOR, ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment,
     insertion, open_after,
 };
-use crate::cluster::client::{encode, namespace, undo_command, update_statement};
+use crate::cluster::client::{namespace, undo_command, update_statement};
 use crate::world::gates::{Effect, Gate};
 use crate::world::sleep_ms;
 
