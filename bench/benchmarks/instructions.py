@@ -2,8 +2,8 @@
 
     bench/run instructions target/release/psdb [another program to compare with] [--auth] [--one-node] [--change-log on|off|both]
 
-One client sends N commands of a kind, and then 2N. The script prints the difference between the two counts, divided by
-N, so one-time costs are excluded. "replicated insert" is the sum over the three nodes of a cluster. It includes their
+One client sends N commands of a kind as a warm-up, and then four times as many. The script prints the lowest of the four counts,
+divided by N. "replicated insert" is the sum over the three nodes of a cluster. It includes their
 heartbeats, and so is some percent higher on a busy machine. With `--auth`, the client signs in first, without TLS. Needs valgrind, and takes some
 minutes.
 
@@ -201,13 +201,13 @@ def turn_log_off(client: Client) -> None:
 def count(nodes, run, rounds):
     """The number of instructions per operation."""
     totals, number = [], 0
-    for times in (rounds, rounds, 2 * rounds, rounds, 2 * rounds):
-        for _ in range(times):
+    for _ in range(5):
+        for _ in range(rounds):
             run(number)
             number += 1
         totals.append(sum(node.instructions() for node in nodes))
-    # The first round is a warm-up. Other background work only adds instructions: the lower of two counts is without it.
-    return (min(totals[2::2]) - min(totals[1::2])) / rounds
+    # The first round is a warm-up. Other background work only adds instructions: the lowest count has the least of it.
+    return min(totals[1:]) / rounds
 
 
 def measure(program, rounds, auth, change_log, one_node):
