@@ -221,7 +221,7 @@ impl ShardService {
                 OperationReply::Reconciled
             }
             Operation::LockLost(first) => {
-                self.participant.lock_lost(cx, existing()?.shard, first).boxed().await?;
+                self.participant.lock_lost(cx, existing()?, first).boxed().await?;
                 OperationReply::Reconciled
             }
             Operation::CheckKeys(check) => {

@@ -11,7 +11,7 @@ mod cached;
 mod copies;
 mod counters;
 mod events;
-
+mod locks;
 mod message;
 mod shard;
 
@@ -34,12 +34,11 @@ use storage::KvBatch;
 
 pub use self::cached::CachedWrites;
 use self::cached::{ChangedKeys, History, ReceivedEntries};
-pub use self::copies::Unlocked;
 use self::counters::Counters;
 pub use self::counters::{Counter, Counting};
 use self::events::EventNumbers;
 pub use self::events::Lane;
-
+pub use self::locks::Unlocked;
 pub use self::message::Needed;
 pub use self::message::{Caching, Large, Locking, UniqueEntries, Written};
 use self::message::{global_prefixes, with_prefixes};
@@ -266,27 +265,6 @@ impl WriteBuffer {
     /// The transaction, if it may be staged.
     pub fn owner(&self) -> Option<Owner> {
         self.owner
-    }
-
-    /// How the current statement locks documents. `None` if it does not.
-    pub fn locking(&self) -> Option<Locking> {
-        self.state.lock().locking
-    }
-
-    /// Says how the current statement locks documents, if the transaction locks any.
-    pub fn set_locking(&self, locking: Locking) {
-        let mut state = self.state.lock();
-        state.locking = state.locking.and(Some(locking));
-    }
-
-    /// Notes that the transaction has lost a document in a shard.
-    pub fn note_lost(&self, shard: ShardId) {
-        self.state.lock().lost = Some(shard);
-    }
-
-    /// See [`WriteBuffer::note_lost`].
-    pub fn lost(&self) -> Option<ShardId> {
-        self.state.lock().lost
     }
 
     /// Whether it was received from another node. Then it has the changes of only one shard.

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::{NodeId, Timestamp};
+use base::{LogIndex, MonoTime, NodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -18,22 +18,32 @@ use crate::OperationContext;
 /// How far ahead the catalog is closed, and how often.
 const AHEAD: Duration = Duration::from_millis(1_200);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(300);
-/// How far ahead it is closed for a commit with counters, in addition to four round trips. Half of that must be left.
+/// How far ahead it is closed for a commit with counters, in addition to four round trips and up to [`AHEAD`]. Half of that must be left.
 const COMMIT_AHEAD: Duration = Duration::from_millis(400);
 /// For how many intervals it stays closed after its last use.
 const RENEWALS: u32 = 200;
 /// How much of the clock's lead over the wall clock is added, beyond the least lead so far, which comes from another node's wall clock.
 /// The rest may come from a kept promise: without a limit, changes of the catalog would let the clocks run away.
 const LEAD_MS_MAX: i64 = 1_000;
+/// So long after a change of the catalog, the wall clock has passed a kept promise. A lead that is left comes from another wall clock.
+const LEAD_SETTLED: Duration = Duration::from_secs(3);
 
 /// The future time until which the catalog is known to be closed.
 #[derive(Default)]
 pub struct ClosedAhead {
     until: AtomicU64,
     wanted: Notify,
-    least_lead_ms: Mutex<Option<i64>>,
+    least_lead: Mutex<Option<LeastLead>>,
     /// Commits that arrive during a renewal wait for it.
     renewing: tokio::sync::Mutex<()>,
+}
+
+/// The least lead of the clock over the wall clock, and since when the catalog has had its last entry.
+#[derive(Clone, Copy)]
+struct LeastLead {
+    ms: i64,
+    applied: LogIndex,
+    since: MonoTime,
 }
 
 impl ClosedAhead {
@@ -67,7 +77,7 @@ impl ClosedAhead {
 
     /// The time up to which this node's copy of the catalog is complete. It lies beyond a commit that begins now, unless the voters do not answer.
     pub async fn for_commit(&self, cutoffs: &Cutoffs) -> Timestamp {
-        let ahead = COMMIT_AHEAD + 4 * cutoffs.peers.longest_round_trip();
+        let ahead = AHEAD.min(COMMIT_AHEAD + 4 * cutoffs.peers.longest_round_trip());
         let needed = self.time_in(cutoffs, ahead / 2);
         let renew = async {
             let _renewing = self.renewing.lock().await;
@@ -83,10 +93,14 @@ impl ClosedAhead {
 
     /// The reading that the clock will have after a while.
     fn time_in(&self, cutoffs: &Cutoffs, ahead: Duration) -> Timestamp {
-        let (lead_ms, mut least) = (cutoffs.clock.lead_ms().max(0), self.least_lead_ms.lock());
-        let least_ms = least.map_or(lead_ms, |least| least.min(lead_ms));
-        *least = Some(least_ms);
-        cutoffs.clock.ahead_by(lead_ms.min(least_ms + LEAD_MS_MAX) + ahead.as_millis() as i64)
+        let (lead_ms, now) = (cutoffs.clock.lead_ms().max(0), cutoffs.clock.monotonic());
+        let (applied, mut least) = (cutoffs.catalog.replica().applied_index(), self.least_lead.lock());
+        let least = least.get_or_insert(LeastLead { ms: lead_ms, applied, since: now });
+        if least.applied != applied {
+            (least.applied, least.since) = (applied, now);
+        }
+        least.ms = if now.since(least.since) >= LEAD_SETTLED { lead_ms } else { least.ms.min(lead_ms) };
+        cutoffs.clock.ahead_by(lead_ms.min(least.ms + LEAD_MS_MAX) + ahead.as_millis() as i64)
     }
 
     async fn renew(&self, cutoffs: &Cutoffs, time: Timestamp) -> Option<()> {

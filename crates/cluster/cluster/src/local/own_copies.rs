@@ -1,6 +1,6 @@
 //! Whether this node's copies have the snapshot of a transaction (`docs/decisions/158-transactions-on-the-router.md`).
 //!
-//! Always holds: nothing here waits. Until a copy is known to have a snapshot, the transaction's statements go to the primary.
+//! Always holds: no statement waits for a report. Until a copy is known to have a snapshot, the transaction's statements go to the primary.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -107,7 +107,7 @@ impl OwnCopies {
         self.host.with_shard(shard, |replica| replica.learn_commit(entry));
     }
 
-    /// Counts a transaction that has ended. Reports pay if they take no more calls than its first statements in the shards that this node follows.
+    /// Counts a transaction whose commit begins. Reports pay if they take no more calls than its first statements in the shards that this node follows.
     pub fn note_transaction(&self, at: &ReadTime) {
         let used = at.writes.iter().flat_map(|writes| writes.closed_shards());
         let followed = used.filter(|shard| self.host.with_shard(*shard, |_| ()).is_some()).count();

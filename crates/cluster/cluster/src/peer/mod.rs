@@ -593,7 +593,7 @@ pub enum OperationReply {
     /// To `CollectionStats`.
     #[n(9)]
     CollectionStats(#[n(0)] CollectionStats),
-    /// To `Reconcile`, `Lock`, `AwaitCopies`, `TrimLogs` and `Archive`, and to the steps of a transaction that decide nothing.
+    /// To `Reconcile`, `Lock`, `LockLost`, `AwaitCopies`, `TrimLogs` and `Archive`, and to the steps of a transaction that decide nothing.
     #[n(10)]
     Reconciled,
     /// To the steps `Commit` and `Decide` of a transaction.

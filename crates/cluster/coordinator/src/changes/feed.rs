@@ -48,9 +48,9 @@ pub(super) struct Feed {
 /// What the streams wait for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Demand {
-    /// LockedReports of this time or later.
+    /// Reports of this time or later.
     pub(super) time: Timestamp,
-    /// LockedReports that were asked for at this time or later.
+    /// Reports that were asked for at this time or later.
     pub(super) asked: Timestamp,
 }
 

@@ -20,7 +20,7 @@ use shard::client::ShardCall;
 use shard::transactions::open::WRITE_WAIT_MAX;
 
 use super::Transactions;
-use super::losses::Losses;
+use super::losses::LossSeries;
 
 /// How long a primary may take to answer, in addition to its distance.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ impl Transactions {
     }
 
     /// Waits in line for the documents that a session has lost. The transaction goes on without those that it does not get in time.
-    pub(super) async fn lock_lost(&self, cx: &OperationContext, owner: Owner, losses: &Losses) {
+    pub(super) async fn lock_lost(&self, cx: &OperationContext, owner: Owner, losses: &LossSeries) {
         let wait = WRITE_WAIT_MAX.min(Duration::from_millis(cx.time_left_ms(&self.cluster.clock) / 2));
         let own = self.lock_context(cx, &ReadTime::new(owner.since, Vec::new()), owner, wait);
         let (own, catalog) =

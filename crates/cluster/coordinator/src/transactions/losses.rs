@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{MonoTime, ShardId};
+use base::ShardId;
 
 /// After so many losses, the next transaction is most likely the same again. One that is not would lock documents for nothing.
 const LOSSES_MIN: u32 = 2;
@@ -16,32 +16,31 @@ const SHARDS_MAX: usize = 4;
 
 /// A series of lost transactions.
 #[derive(Clone, Default)]
-pub(super) struct Losses {
+pub(super) struct LossSeries {
     /// The numbers of the first and the last of them.
     pub(super) first: i64,
     last: i64,
     count: u32,
-    ended: MonoTime,
     /// Where they have lost.
     pub(super) shards: BTreeSet<ShardId>,
 }
 
-impl Losses {
+impl LossSeries {
     /// Notes that a transaction has lost in a shard. The repeats of its first statement count once.
-    pub(super) fn note(&mut self, number: i64, shard: ShardId, now: MonoTime) {
+    pub(super) fn note(&mut self, number: i64, shard: ShardId) {
         if self.count == 0 {
             self.first = number;
         }
         self.count = self.count.saturating_add(u32::from(self.count == 0 || self.last != number));
-        (self.last, self.ended) = (number, now);
+        self.last = number;
         if self.shards.len() < SHARDS_MAX {
             self.shards.insert(shard);
         }
     }
 
-    /// Whether the series goes on with a transaction that begins after the one with this number.
-    pub(super) fn goes_on(&self, after: i64, now: MonoTime) -> bool {
-        self.last == after && now.since(self.ended) <= RETRY_PAUSE_MAX
+    /// Whether the series goes on with a transaction that begins a `pause` after the last command of the one with this number.
+    pub(super) fn goes_on(&self, after: i64, pause: Duration) -> bool {
+        self.last == after && pause <= RETRY_PAUSE_MAX
     }
 
     /// Whether the next transaction should wait in line.

@@ -74,7 +74,7 @@ impl std::ops::Deref for Chosen {
 }
 
 impl Chosen {
-    /// Lets a write wait for a lock, if it begins its transaction and has one document. It then holds no lock that could close a cycle.
+    /// Lets a write wait for a lock, if it begins its transaction and has one document. It then holds no lock that could close a cycle, unless it has stood in line, and the wait is short.
     fn allow_lock_wait(&self, write: &Operation) {
         let is_for_one = match write {
             Operation::Write(command) => matches!(&command.statements[..], [only] if !only.is_multi()),

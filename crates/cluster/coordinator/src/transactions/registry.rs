@@ -18,7 +18,7 @@ use query::staged::Owner;
 use query::transaction::TransactionId;
 use tokio::sync::{OwnedMutexGuard, watch};
 
-use super::losses::Losses;
+use super::losses::LossSeries;
 use super::{aborted, committed};
 
 /// Closes a client's cursor, if it is open.
@@ -132,7 +132,7 @@ struct Transaction {
     is_refused: bool,
     /// How many transactions of the session have failed in a row because they had counters, and when the last one has.
     counter_losses: (u32, MonoTime),
-    losses: Losses,
+    losses: LossSeries,
     /// The time under which it has taken locks before its snapshot.
     in_line_since: Option<Timestamp>,
     /// Held by the statement that runs.
@@ -211,7 +211,7 @@ pub(crate) struct Running {
     /// For a first statement: whether its transaction may have counters.
     pub(super) may_count: bool,
     /// For a first statement: the losses after which it waits in line.
-    pub(super) losses: Option<Box<Losses>>,
+    pub(super) losses: Option<Box<LossSeries>>,
     pub(super) is_repeated: bool,
     pub(super) notes_collections: bool,
     is_complete: bool,
@@ -304,7 +304,8 @@ impl TransactionRegistry {
         let counter_losses =
             failed.map(|known| known.counter_losses).filter(|(_, last)| now.since(*last) < WITHOUT_COUNTERS);
         let repeated = failed.filter(|known| known.number == id.number);
-        let losses = failed.filter(|known| repeated.is_some() || known.losses.goes_on(known.number, now));
+        let losses = failed
+            .filter(|known| repeated.is_some() || known.losses.goes_on(known.number, now.since(known.used)));
         let losses = losses.map(|known| known.losses.clone()).unwrap_or_default();
         let awaited = (losses.are_many() && repeated.is_none()).then(|| Box::new(losses.clone()));
         let transaction = Transaction {
@@ -438,7 +439,7 @@ impl TransactionRegistry {
         if let (Phase::Open(at), Phase::Aborted) = (&known.phase, &phase)
             && let Some(shard) = at.writes.as_ref().and_then(|writes| writes.lost())
         {
-            known.losses.note(known.number, shard, known.used);
+            known.losses.note(known.number, shard);
         }
         let counter = match phase {
             Phase::Committed => Some(&self.committed),

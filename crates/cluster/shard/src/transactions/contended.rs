@@ -72,7 +72,14 @@ impl Contended {
 
     /// Notes that a counter has come to its primary.
     pub(super) fn note_commit(&self, now: MonoTime, shard: ShardId, key: &Bytes) {
-        self.renew(now, shard, key, |document| document.has_commits = true);
+        let mark = |document: &mut Document| {
+            document.has_commits = true;
+            document.losers.len() >= LOSERS_MIN
+        };
+        // If this node makes the counters, only several sessions keep the document contended.
+        if self.with(now, shard, key, mark) != Some(true) {
+            self.renew(now, shard, key, |document| document.has_commits = true);
+        }
     }
 
     /// Notes that a transaction has lost a document that it has written without a lock. Its next attempt may come in any session.
@@ -154,7 +161,11 @@ mod tests {
         let contended = lost_by(&[1, 2, 3]);
         let uses = [(1_000, 1), (2_500, 2), (4_000, 2), (4_600, 2)];
         assert_eq!(
-            uses.map(|(ms, session)| counts(&contended, ms, session, false)),
+            uses.map(|(ms, session)| {
+                let is_counter = counts(&contended, ms, session, false);
+                contended.note_commit(at(ms), SHARD, &KEY);
+                is_counter
+            }),
             [true, true, true, false]
         );
     }

@@ -129,24 +129,27 @@ impl Participant {
         command: TransactionCommand,
     ) -> Result<ShardReply> {
         let (shard, id, began) = (shard_ref.shard, command.id, Instant::now());
-        let (mut turns, mut since) = (Vec::new(), None);
-        if let Some(TransactionChanges { documents, counters, since: time, .. }) = &command.changes {
-            for read in documents.iter().filter(|change| !change.is_written()) {
-                if self.open.is_wanted(cx, shard, &read.key, id).await? {
-                    return Err(read_conflict());
-                }
+        let (changes, until) = (command.changes.as_ref(), began + COUNTER_WAIT_MAX);
+        for read in
+            changes.iter().flat_map(|changes| changes.documents.iter()).filter(|change| !change.is_written())
+        {
+            if timeout_at(until, self.open.is_wanted(cx, shard, &read.key, id)).await.unwrap_or(Ok(true))? {
+                return Err(read_conflict());
             }
-            for ParsedCounter { key, .. } in counters {
-                self.contended.note_commit(self.cluster.clock.monotonic(), shard, key);
-                let turn = async {
-                    let writing = self.open.begin_write(shard, Some(key));
-                    Ok::<_, Error>((writing, self.open.await_turn(cx, shard, key, id).await?))
-                };
-                turns.push(timeout_at(began + COUNTER_WAIT_MAX, turn).await.map_err(|_| conflict())??);
-            }
-            since = Some(*time);
         }
+        let mut turns = Vec::new();
+        for ParsedCounter { key, .. } in changes.iter().flat_map(|changes| &changes.counters) {
+            self.contended.note_commit(self.cluster.clock.monotonic(), shard, key);
+            turns.push((key, self.open.begin_write(shard, Some(key)), None));
+        }
+        let since = changes.map(|changes| changes.since);
         loop {
+            // Somebody may have got a lock since the last attempt.
+            for (key, _, turn) in turns.iter_mut().filter(|(.., turn)| turn.is_none()) {
+                *turn = timeout_at(until, self.open.await_turn(cx, shard, key, id))
+                    .await
+                    .map_err(|_| conflict())??;
+            }
             match self.write_unique(cx, replica, ShardCommand::Transaction(Box::new(command.clone()))).await {
                 Err(error) if error.code == Code::LOCK_BUSY => {}
                 reply => return reply,

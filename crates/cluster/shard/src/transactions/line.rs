@@ -4,15 +4,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use base::{Result, ShardId};
+use base::{Result, ShardId, Timestamp};
 use bytes::Bytes;
 use cluster::OperationContext;
-use cluster::context::transaction::Locking;
+use cluster::resolve::ShardRef;
 use parking_lot::Mutex;
 use query::transaction::TransactionId;
 
 use super::Participant;
-use super::open::WRITE_WAIT_MAX;
 
 /// Most losses that a node remembers, and the longest key.
 const LOSSES_MAX: usize = 1_024;
@@ -20,9 +19,9 @@ const KEY_BYTES_MAX: usize = 1_024;
 
 /// The documents that transactions have lost at this node's primaries, oldest first.
 #[derive(Default)]
-pub(super) struct Losses(Mutex<VecDeque<(TransactionId, ShardId, Bytes)>>);
+pub(super) struct LostDocuments(Mutex<VecDeque<(TransactionId, ShardId, Bytes)>>);
 
-impl Losses {
+impl LostDocuments {
     pub(super) fn note(&self, loser: TransactionId, shard: ShardId, key: &Bytes) {
         if key.len() <= KEY_BYTES_MAX {
             let mut losses = self.0.lock();
@@ -52,10 +51,24 @@ impl Losses {
 
 impl Participant {
     /// Executes `Operation::LockLost`.
-    pub(crate) async fn lock_lost(&self, cx: &OperationContext, shard: ShardId, first: i64) -> Result<()> {
+    pub(crate) async fn lock_lost(
+        &self,
+        cx: &OperationContext,
+        shard_ref: &ShardRef,
+        first: i64,
+    ) -> Result<()> {
+        let shard = shard_ref.shard;
         let Some(owner) = cx.at.writes().and_then(|writes| writes.owner()) else { return Ok(()) };
         let keys = Vec::from_iter(self.losses.since(TransactionId { number: first, ..owner.id }, shard));
-        let contended = self.open.try_lock(owner, shard, &keys);
-        self.open.lock(cx, (owner, Locking::Wait, WRITE_WAIT_MAX), shard, contended).await
+        if keys.is_empty() {
+            return Ok(());
+        }
+        for key in &keys {
+            self.open.lock_in_line(cx, owner, shard, key).await?;
+        }
+        // The snapshot must have what was on its way before the locks.
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
+        self.await_writes(&replica, shard, &keys).await?;
+        self.read_after_prepared(cx, shard_ref, Timestamp::default(), &keys).await.map(drop)
     }
 }

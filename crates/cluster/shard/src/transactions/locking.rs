@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use base::{Code, Result};
+use base::{Code, Result, ShardId, Timestamp};
 use bytes::Bytes;
-use cluster::OperationContext;
 use cluster::context::transaction::{Counter, Locking, Unlocked, WriteBuffer};
 use cluster::resolve::ShardRef;
+use cluster::{OperationContext, ShardHandle};
 use document::Value;
 use futures::FutureExt;
 use query::Failure;
@@ -19,12 +19,18 @@ use query::evaluate::{
 use query::state::ShardState;
 use query::transaction::version;
 use query::write::{UpdateSpec, UpdateStatement};
+use replica::ReadView;
 use replica::bugs::Bug;
 use storage::{KvBatch, KvOp, View};
 
 use super::Participant;
 use super::open::STATEMENT_WAIT_MAX;
 use crate::views::undecided::Footprint;
+
+/// Most documents of one statement for which its session waits in line.
+const LOST_KEYS_MAX: usize = 16;
+/// Most bytes of a counter's statement, which its transaction keeps until the commit.
+const COUNTER_BYTES_MAX: usize = 4 * 1024;
 
 /// A statement that was evaluated on a snapshot.
 pub(super) struct Evaluated<'a> {
@@ -130,15 +136,13 @@ impl Participant {
                 let limit = if locking == Locking::NoWait { Duration::ZERO } else { STATEMENT_WAIT_MAX };
                 let locked =
                     self.open.lock(cx, (owner, locking, limit), shard_ref.shard, contended).boxed().await;
-                if let Some(key) = contended.first().filter(|_| is_conflict(&locked)) {
-                    self.losses.note(owner.id, shard_ref.shard, key);
-                }
+                // It may have got the first ones.
+                let lost = contended.iter().take(LOST_KEYS_MAX).filter(|_| is_conflict(&locked));
+                lost.for_each(|key| self.losses.note(owner.id, shard_ref.shard, key));
                 locked?;
             }
-            if self.open.may_be_written(shard_ref.shard, keys) {
-                // A write that has not seen the lock must fail this statement, which may be repeated, and not the commit.
-                replica.write_internal(ShardCommand::Noop).boxed().await?;
-            }
+            // A write that has not seen the lock must fail this statement, which may be repeated, and not the commit.
+            self.await_writes(&replica, shard_ref.shard, keys).await?;
         } else if writes.owner().is_none() {
             // The router executes a plain command in this transaction.
             for key in keys {
@@ -150,19 +154,10 @@ impl Participant {
         if writes.is_new(shard_ref.record.id) {
             return Ok(());
         }
-        let mut now = replica.read().await?;
-        if let Some((owner, _)) = locker {
-            // The previous holder may be committed, although this shard does not know that yet.
-            let writers = self.views.blocking_transactions(shard_ref, &now, owner.since, keys)?;
-            if !writers.is_empty() {
-                let decided = tokio::time::timeout(
-                    STATEMENT_WAIT_MAX,
-                    self.views.await_decisions(cx, &replica, &writers),
-                );
-                decided.boxed().await.unwrap_or(Ok(()))?;
-                now = replica.read_internal().await?;
-            }
-        }
+        let now = match locker {
+            Some((owner, _)) => self.read_after_prepared(cx, shard_ref, owner.since, keys).await?,
+            None => replica.read().await?,
+        };
         let (now, _) = self.views.with_committed(now);
         for key in keys {
             let differs = || Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
@@ -172,6 +167,39 @@ impl Participant {
             }
         }
         Ok(())
+    }
+
+    /// Waits for the writes of these documents that are under way without a lock.
+    pub(super) async fn await_writes(
+        &self,
+        replica: &ShardHandle,
+        shard: ShardId,
+        keys: &[Bytes],
+    ) -> Result<()> {
+        if self.open.may_be_written(shard, keys) {
+            replica.write_internal(ShardCommand::Noop).boxed().await?;
+        }
+        Ok(())
+    }
+
+    /// The current state, after a short wait for the transactions that have prepared these documents `since` a time. They may be committed already.
+    pub(super) async fn read_after_prepared(
+        &self,
+        cx: &OperationContext,
+        shard_ref: &ShardRef,
+        since: Timestamp,
+        keys: &[Bytes],
+    ) -> Result<ReadView<ShardState>> {
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
+        let now = replica.read().await?;
+        let writers = self.views.blocking_transactions(shard_ref, &now, since, keys)?;
+        if writers.is_empty() {
+            return Ok(now);
+        }
+        let decided =
+            tokio::time::timeout(STATEMENT_WAIT_MAX, self.views.await_decisions(cx, &replica, &writers));
+        decided.boxed().await.unwrap_or(Ok(()))?;
+        replica.read_internal().await
     }
 }
 
@@ -189,6 +217,12 @@ pub(super) fn is_conflict<T>(outcome: &Result<T>) -> bool {
 fn incremented<'k>(evaluated: &Evaluated<'_>, new: &'k [Bytes]) -> Option<&'k Bytes> {
     let (statement, [key], [result]) = (evaluated.update?, new, evaluated.results) else { return None };
     let UpdateSpec::Document(operators) = &statement.update else { return None };
+    let parts = [operators]
+        .into_iter()
+        .chain(&statement.target.filter)
+        .chain(&statement.target.variables)
+        .chain(&statement.array_filters);
+    (parts.map(|part| part.bytes().len()).sum::<usize>() <= COUNTER_BYTES_MAX).then_some(())?;
     let (target, operators) = (&statement.target, operators.as_doc());
     let is_simple =
         |name| matches!(name, "$inc" | "$set" | "$setOnInsert" | "$currentDate" | "$min" | "$max");

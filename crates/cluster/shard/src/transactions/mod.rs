@@ -31,7 +31,7 @@ pub struct Participant {
     pub(crate) open: Arc<open::OpenTransactions>,
     /// The documents whose increments are counters.
     pub contended: contended::Contended,
-    losses: line::Losses,
+    losses: line::LostDocuments,
 }
 
 impl Participant {
@@ -48,7 +48,7 @@ impl Participant {
             directory: Arc::clone(directory),
             open: open::OpenTransactions::new(cluster),
             contended: contended::Contended::default(),
-            losses: line::Losses::default(),
+            losses: line::LostDocuments::default(),
         }
     }
 }

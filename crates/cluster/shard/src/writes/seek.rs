@@ -100,7 +100,7 @@ impl Writer {
         self.executor.first_keys(cx, members, &mut read).await
     }
 
-    /// Up to `count` matches. `None` if the collection was dropped.
+    /// Up to `count` matches. `None` if the collection was dropped, or if a match has no version or no shard.
     async fn choices(
         &self,
         cx: &OperationContext,

@@ -126,24 +126,31 @@ pub(super) async fn a_slow_transaction_waits_in_line(fixture: &Fixture) -> Outco
     let (world, has_ended) = (&fixture.world, Cell::new(false));
     fixture.upgrade().await?;
     let others_read = world.chance(50);
-    let attempt = async |session: &mut Session<'_>, reads: bool, pause_ms: u64, change: Document| {
-        session.renew();
-        let has_read = !reads || session.find(PARTICIPANT, &doc! { "_id": 0 }).await.is_ok();
-        sleep_ms(pause_ms).await;
-        has_read
-            && session.update(PARTICIPANT, doc! { "_id": 0 }, change).await.is_ok()
-            && session.commit().await
-    };
+    let (pauses_ms, has_two) = (world.pick(&[[700, 0], [100, 1_100]]), world.chance(50));
+    let attempt =
+        async |session: &mut Session<'_>, reads: bool, [before, after]: [u64; 2], change: Document| {
+            session.renew();
+            let has_read = !reads || session.find(PARTICIPANT, &doc! { "_id": 0 }).await.is_ok();
+            sleep_ms(before).await;
+            if !has_read || session.update(PARTICIPANT, doc! { "_id": 0 }, change).await.is_err() {
+                return false;
+            }
+            sleep_ms(after).await;
+            let is_second_lost =
+                has_two && !reads && session.update(ANCHOR, doc! { "_id": 0 }, one_more()).await.is_err();
+            !is_second_lost && session.commit().await
+        };
     let hurry = async |node| {
         let mut session = fixture.session(node);
         while !has_ended.get() {
-            attempt(&mut session, others_read, 5, one_more()).await;
+            attempt(&mut session, others_read, [5, 0], one_more()).await;
         }
     };
     let (_, has_won) = join!(join_all(NODES.map(hurry)), async {
         let (mut session, mut has_won) = (fixture.session(world.pick(&NODES)), false);
         for _ in 0..ATTEMPTS_MAX {
-            has_won = has_won || attempt(&mut session, true, 700, doc! { "$set": { "slow": true } }).await;
+            has_won =
+                has_won || attempt(&mut session, true, pauses_ms, doc! { "$set": { "slow": true } }).await;
         }
         has_ended.set(true);
         has_won

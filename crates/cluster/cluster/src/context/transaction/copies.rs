@@ -1,20 +1,8 @@
 //! What a transaction needs to run on its router's copies (`docs/decisions/158-transactions-on-the-router.md`).
 
 use base::{CollectionId, LogIndex, ShardId};
-use bytes::Bytes;
-use replica::bugs::InjectedBug;
 
 use super::{Buffered, WriteBuffer};
-
-/// Documents that a statement has written on a copy, and that their primary must lock.
-pub struct Unlocked {
-    /// Their shard.
-    pub shard: ShardId,
-    /// Their keys.
-    pub keys: Vec<Bytes>,
-    /// Whether the statement would have been a counter if its document were contended.
-    pub is_increment: bool,
-}
 
 impl WriteBuffer {
     /// Whether a copy on this node may execute the transaction's statements in a shard, if it has the snapshot.
@@ -64,22 +52,5 @@ impl WriteBuffer {
     pub fn without_changes(&self) -> WriteBuffer {
         let state = Buffered { primaries: self.state.lock().primaries.clone(), ..Buffered::default() };
         WriteBuffer { state: state.into(), inserts_revision: None, owner: self.owner, shown: None }
-    }
-
-    /// Notes documents whose locks the router asks for after the statement.
-    pub fn add_unlocked(&self, unlocked: Unlocked) {
-        self.state.lock().unlocked.push(unlocked);
-    }
-
-    /// The documents that have no locks yet: those of the last statement, and those that it has made ordinary writes.
-    pub fn take_unlocked(&self, bug: InjectedBug) -> Vec<Unlocked> {
-        let state = &mut *self.state.lock();
-        let mut unlocked = std::mem::take(&mut state.unlocked);
-        unlocked.extend(state.take_ordinary(bug).into_iter().map(|(shard, key)| Unlocked {
-            shard,
-            keys: vec![key],
-            is_increment: false,
-        }));
-        unlocked
     }
 }

@@ -48,7 +48,11 @@ impl Seeker {
     }
 
     /// `None` if the statement names no unique key, if the directory has no answer, or if there may have been another attempt.
-    pub(super) async fn claim(&self, cx: &OperationContext, wanted: &Wanted<'_>) -> Option<FirstAttempt> {
+    pub(super) async fn first_attempt(
+        &self,
+        cx: &OperationContext,
+        wanted: &Wanted<'_>,
+    ) -> Option<FirstAttempt> {
         wanted.route.looks_up.then_some(())?;
         let intent = match cx.session.zip(cx.txn_number) {
             _ if cx.at.writes().is_some() => Intent::Read,
@@ -81,11 +85,11 @@ impl Seeker {
     pub(super) async fn seek_by_key(
         &self,
         cx: &OperationContext,
-        claim: &FirstAttempt,
+        attempt: &FirstAttempt,
         wanted: &Wanted<'_>,
     ) -> Result<Option<OperationReply>> {
         let (located, unsought) =
-            (&claim.located, |tentative| Found { fence: None, key: None, upsert_id: None, tentative });
+            (&attempt.located, |tentative| Found { fence: None, key: None, upsert_id: None, tentative });
         let mut missed = None;
         match &located.shards[..] {
             [] => {}
@@ -93,7 +97,7 @@ impl Seeker {
                 match self
                     .send_first(
                         cx,
-                        claim,
+                        attempt,
                         location,
                         unsought(Some(Tentative::Miss)),
                         without_upsert(wanted.operation),
@@ -112,7 +116,7 @@ impl Seeker {
                 }
                 if let Some(best) = round.best {
                     return self
-                        .send_first(cx, claim, &best.shard_ref, best.found, wanted.operation.clone())
+                        .send_first(cx, attempt, &best.shard_ref, best.found, wanted.operation.clone())
                         .await;
                 }
                 if located.is_hint() || !self.nothing_matches(cx, wanted.route, locations, &search).await? {
@@ -124,7 +128,7 @@ impl Seeker {
             return Ok(None);
         }
         if wanted.statement.may_insert() {
-            return self.upsert_first(cx, claim, wanted).await;
+            return self.upsert_first(cx, attempt, wanted).await;
         }
         // A shard records the miss, and reports it if the statement is invalid.
         let is_recorded = cx.at.writes().is_none();
@@ -133,13 +137,13 @@ impl Seeker {
             Some((location, _)) => location.clone(),
             None => located.any_shard(),
         };
-        self.send_first(cx, claim, &shard, unsought(None), wanted.operation.clone()).await
+        self.send_first(cx, attempt, &shard, unsought(None), wanted.operation.clone()).await
     }
 
     async fn upsert_first(
         &self,
         cx: &OperationContext,
-        claim: &FirstAttempt,
+        attempt: &FirstAttempt,
         wanted: &Wanted<'_>,
     ) -> Result<Option<OperationReply>> {
         // The document of the upsert is evaluated here, which may take long.
@@ -150,7 +154,7 @@ impl Seeker {
         };
         let found =
             Found { fence: None, key: None, upsert_id: Some(id), tentative: Some(Tentative::Duplicate) };
-        match self.send_first(cx, claim, &target, found, wanted.operation.clone()).await.transpose() {
+        match self.send_first(cx, attempt, &target, found, wanted.operation.clone()).await.transpose() {
             // Another upsert may have inserted a matching document since the lookup.
             Some(done) if cx.at.writes().is_none() && is_duplicate(&done) => Ok(None),
             done => done.transpose(),
@@ -161,12 +165,12 @@ impl Seeker {
     async fn send_first(
         &self,
         cx: &OperationContext,
-        claim: &FirstAttempt,
+        attempt: &FirstAttempt,
         shard_ref: &ShardRef,
         found: Found,
         operation: Operation,
     ) -> Result<Option<OperationReply>> {
-        let found = match (cx.at.writes(), self.first_fence(claim.began, shard_ref.shard)) {
+        let found = match (cx.at.writes(), self.first_fence(attempt.began, shard_ref.shard)) {
             // A transaction needs no ballot.
             (Some(_), _) => (found.key.is_some() || found.upsert_id.is_some()).then_some(found),
             (None, None) => return Ok(None),

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 /// Most claims that are kept after their writes, for the searches that have seen the old versions.
 const SUCCEEDED_MAX: usize = 1_024;
-/// For how long. A write that depends on the time may have left its document as it was.
+/// For how long after the claim was made. A write that depends on the time may have left its document as it was.
 const SUCCEEDED_KEPT: Duration = Duration::from_secs(1);
 /// Most bytes of the new versions in all claims.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -44,7 +44,7 @@ pub(super) struct Claims {
 #[derive(Default)]
 struct Held {
     claims: BTreeMap<Version, Claimed>,
-    /// The oldest first, each with the time of its claim.
+    /// In the order in which their writes have ended, each with the time of its claim.
     succeeded: VecDeque<(MonoTime, Version)>,
     bytes: usize,
 }
@@ -192,6 +192,9 @@ impl Held {
     /// Returns whether there is room for the claim.
     fn add(&mut self, (collection, key, time): &Version, claimant: Claimant, next: &Option<DocBuf>) -> bool {
         let bytes = size_bytes(key, next);
+        if bytes > BYTES_MAX {
+            return false;
+        }
         while self.succeeded.len() > SUCCEEDED_MAX || self.bytes + bytes > BYTES_MAX {
             let Some((_, oldest)) = self.succeeded.pop_front() else { return false };
             self.remove(&oldest);

@@ -162,9 +162,9 @@ impl Seeker {
         let Wanted { statement, target, .. } = wanted;
         let mut first = self.first_in_line(cx, &route).await;
         // The first in line must probe even if its own shard has a fence, or the others would take its place one by one.
-        let claim = if first.is_none() { self.claim(cx, &wanted).await } else { None };
-        if let Some(claim) = &claim
-            && let Some(reply) = self.seek_by_key(cx, claim, &wanted).boxed().await?
+        let by_key = if first.is_none() { self.first_attempt(cx, &wanted).await } else { None };
+        if let Some(attempt) = &by_key
+            && let Some(reply) = self.seek_by_key(cx, attempt, &wanted).boxed().await?
         {
             return Ok(reply);
         }
@@ -239,8 +239,8 @@ impl Seeker {
                 }
             };
             let inserts = found.key.is_none();
-            if let Some(claim) = claim.as_ref().filter(|_| !inserts || statement.may_insert()) {
-                self.dispatcher.note_found(&claim.located, &shard_ref);
+            if let Some(attempt) = by_key.as_ref().filter(|_| !inserts || statement.may_insert()) {
+                self.dispatcher.note_found(&attempt.located, &shard_ref);
             }
             let done = self.send_found(cx, &shard_ref, Some(found), operation.clone()).await;
             taken.into_iter().for_each(|taken| taken.end(&done));

@@ -44,6 +44,8 @@ const SWEPT_MAX: usize = 4_096;
 const CACHE_PARTS: usize = 4;
 /// The number of counters of plain writes.
 const STRIPES: usize = 1_024;
+/// The line of a document is the queue of its key after this byte, with which no document's key begins.
+const LINE_TAG: u8 = !query::encoding::TAG_DOCUMENT;
 
 /// This node's locks and copied writes of uncommitted transactions.
 pub struct OpenTransactions {
@@ -287,6 +289,22 @@ impl OpenTransactions {
             keys = self.try_lock(owner, shard, rest);
         }
         Ok(())
+    }
+
+    /// Locks a document after those who have joined its line before. Only the first of the line is in the document's queue, so other writers need not wait for all.
+    pub(super) async fn lock_in_line(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        owner: Owner,
+        shard: ShardId,
+        key: &Bytes,
+    ) -> Result<()> {
+        let line = self.enqueue((shard, [&[LINE_TAG], &key[..]].concat().into()), true);
+        if self.wait(cx, &line, WRITE_WAIT_MAX, &|ahead| ahead != Ahead::Nothing).await? != Ahead::Nothing {
+            return Err(conflict());
+        }
+        let contended = self.try_lock(owner, shard, std::slice::from_ref(key));
+        self.lock(cx, (owner, Locking::Wait, WRITE_WAIT_MAX), shard, contended).await
     }
 
     /// Releases what a transaction has in a shard.
