@@ -2,8 +2,8 @@
 //! server starts it, and every replica's owner loop submits to it.
 //!
 //! Invariants: batches become durable, and their `done` callbacks run, in the order of submission. When a write fails,
-//! its batches and all later ones get the same fault. The first batch wakes the idle thread, and batches that arrive
-//! during an fsync share the next one. Only on a slow disk does the thread wait for more (`gathering`).
+//! its batches and all later ones get the same fault. There is no timer: the first batch wakes the idle thread, and
+//! batches that arrive during an fsync share the next one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use base::{DurationHistogram, DurationReading};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use crate::gathering::Gathering;
 use crate::{Fault, LogBatch, LogWriter, RaftLog, Result, WriteDone};
 
 /// Settings of the writer.
@@ -86,7 +85,6 @@ struct Queue {
     stop: bool,
     /// Submitters that wait for room.
     blocked: usize,
-    gathering: Gathering,
 }
 
 struct Submission {
@@ -156,7 +154,6 @@ impl LogWriter for GroupCommitWriter {
         let bytes = batch_bytes(&batch);
         let mut queue = self.shared.wait_for_room(bytes);
         let was_empty = queue.waiting.is_empty();
-        queue.gathering.note_batch(was_empty, Instant::now);
         queue.bytes += bytes;
         queue.waiting.push_back(Submission { batch, done });
         drop(queue);
@@ -224,9 +221,6 @@ impl Shared {
             }
             self.filled.wait(&mut queue);
         }
-        while let Some(until) = queue.gathering.until(queue.bytes).filter(|until| Instant::now() < *until) {
-            self.filled.wait_until(&mut queue, until);
-        }
         // The limits of the queue are also those of one fsync.
         let group = std::mem::take(&mut queue.waiting).into();
         queue.bytes = 0;
@@ -252,9 +246,7 @@ impl Shared {
         add(&counters.batches, batches);
         add(&counters.entries, entries as u64);
         add(&counters.bytes, bytes as u64);
-        let took = start.elapsed();
-        counters.durations.record(took);
-        self.queue.lock().gathering.note_write(bytes, took);
+        counters.durations.record(start.elapsed());
         let bucket = (batches.max(1).ilog2() as usize).min(BUCKETS - 1);
         if let Some(counter) = counters.batches_per_fsync.get(bucket) {
             add(counter, 1);

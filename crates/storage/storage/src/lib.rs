@@ -35,7 +35,6 @@ pub mod derived;
 
 // The Raft log on disk.
 pub mod engine_log;
-mod gathering;
 pub mod group_commit;
 
 // The store on disk.
