@@ -14,6 +14,7 @@ use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::context::transaction::{Locking, Unlocked, WriteBuffer};
 use cluster::peer::Operation;
 use cluster::resolve::ShardRef;
+use cluster::retry::Retries;
 use query::staged::Owner;
 use replica::bugs::Bug;
 use shard::client::ShardCall;
@@ -65,12 +66,18 @@ impl Transactions {
     pub(super) async fn lock_lost(&self, cx: &OperationContext, owner: Owner, losses: &LossSeries) {
         let wait = WRITE_WAIT_MAX.min(Duration::from_millis(cx.time_left_ms(&self.cluster.clock) / 2));
         let own = self.lock_context(cx, &ReadTime::new(owner.since, Vec::new()), owner, wait);
-        let (own, catalog) =
-            (OperationContext { interrupt: cx.interrupt.clone(), ..own }, self.cluster.catalog.copy());
-        for (record, placement) in losses.shards.iter().filter_map(|shard| catalog.placement(*shard)) {
-            let call =
-                ShardCall::new(ShardRef::of_placement(record, placement), Operation::LockLost(losses.first));
-            self.dispatcher.call_each(&own, vec![call]).await;
+        let own = &OperationContext { interrupt: cx.interrupt.clone(), ..own };
+        for shard in &losses.shards {
+            let attempt = || async move {
+                let catalog = self.cluster.catalog.copy();
+                let Some((record, placement)) = catalog.placement(*shard) else { return Ok(Vec::new()) };
+                let call = ShardCall::new(
+                    ShardRef::of_placement(record, placement),
+                    Operation::LockLost(losses.first),
+                );
+                self.dispatcher.call_all(own, vec![call]).await
+            };
+            let _ = Retries::of_write().run(&self.cluster.catalog, own, attempt).await;
         }
     }
 

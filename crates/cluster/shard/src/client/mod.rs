@@ -494,6 +494,8 @@ impl ShardClient {
             PeerFailure::Refused { primary: Some(primary), .. } => {
                 primaries.insert(shard, *primary);
             }
+            // Only a primary finds a conflict.
+            PeerFailure::Refused { error, .. } if error.code == Code::WRITE_CONFLICT => {}
             _ if primaries.get(&shard) == Some(&asked) => {
                 primaries.remove(&shard);
             }
