@@ -18,7 +18,6 @@ use cluster::retry::Retries;
 use query::staged::Owner;
 use replica::bugs::Bug;
 use shard::client::ShardCall;
-use shard::transactions::open::WRITE_WAIT_MAX;
 
 use super::Transactions;
 use super::losses::LossSeries;
@@ -64,7 +63,10 @@ impl Transactions {
 
     /// Waits in line for the documents that a session has lost. The transaction goes on without those that it does not get in time.
     pub(super) async fn lock_lost(&self, cx: &OperationContext, owner: Owner, losses: &LossSeries) {
-        let wait = WRITE_WAIT_MAX.min(Duration::from_millis(cx.time_left_ms(&self.cluster.clock) / 2));
+        let wait = losses
+            .wait()
+            .unwrap_or_default()
+            .min(Duration::from_millis(cx.time_left_ms(&self.cluster.clock) / 2));
         let own = self.lock_context(cx, &ReadTime::new(owner.since, Vec::new()), owner, wait);
         let own = &OperationContext { interrupt: cx.interrupt.clone(), ..own };
         for shard in &losses.shards {

@@ -14,9 +14,9 @@ mod large;
 mod locks;
 mod losses;
 mod registry;
+mod renames;
 mod repeats;
 mod settled;
-mod undone;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -360,7 +360,7 @@ impl Transactions {
                         self.registry.enter(id, Phase::Aborted);
                         self.registry.count_conflict(&error);
                         if has_counters {
-                            self.registry.note_counter_loss(id, self.cluster.clock.monotonic());
+                            self.registry.note_counter_loss(id);
                         }
                         Err(refused(number, error))
                     }
@@ -491,10 +491,11 @@ impl Transactions {
     async fn find_written(&self, id: TransactionId, shard: &ShardAddress, at: &ReadTime) -> Result<ShardRef> {
         match self.commits.find_shard(shard).await? {
             ShardFate::Same(shard)
-                if !at.writes.iter().any(|writes| writes.is_outdated_by(&shard.record)) =>
+                if !at.writes.iter().any(|writes| writes.is_outdated_by(&shard.record))
+                    && !renames::is_renamed(at, &shard.record) =>
             {
                 let is_moved = shard.record.is_restored
-                    && undone::is_renamed_by_undo(&self.cluster, shard.record.id, at.time).boxed().await?;
+                    && renames::is_renamed_by_undo(&self.cluster, shard.record.id, at.time).boxed().await?;
                 if is_moved { Err(aborted(id.number)) } else { Ok(shard) }
             }
             _ => Err(aborted(id.number)),

@@ -26,9 +26,6 @@ pub(super) type CloseCursor = Box<dyn Fn(CursorId) + Send + Sync>;
 
 /// How long a transaction without statements keeps other transactions from its documents. Then the first one that commits wins.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
-/// After so many transactions of a session have failed because of their counters, its transactions take locks for so long.
-const COUNTER_LOSSES_MAX: u32 = 2;
-const WITHOUT_COUNTERS: Duration = Duration::from_secs(2);
 /// The memory that is counted for each session, also after its transaction has ended.
 const SESSION_BYTES: usize = 256;
 /// The memory that is counted in addition until the transaction ends: what its own reservation does not take from the budget.
@@ -130,8 +127,6 @@ struct Transaction {
     locking: Option<watch::Sender<()>>,
     /// Whether a request for locks was refused, which has aborted the transaction.
     is_refused: bool,
-    /// How many transactions of the session have failed in a row because they had counters, and when the last one has.
-    counter_losses: (u32, MonoTime),
     losses: LossSeries,
     /// The time under which it has taken locks before its snapshot.
     in_line_since: Option<Timestamp>,
@@ -301,13 +296,19 @@ impl TransactionRegistry {
         self.memory.grow(OPEN_BYTES)?;
         self.started.fetch_add(1, Ordering::Relaxed);
         let failed = sessions.get(&id.session).filter(|known| !matches!(known.phase, Phase::Committed));
-        let counter_losses =
-            failed.map(|known| known.counter_losses).filter(|(_, last)| now.since(*last) < WITHOUT_COUNTERS);
         let repeated = failed.filter(|known| known.number == id.number);
-        let losses = failed
-            .filter(|known| repeated.is_some() || known.losses.goes_on(known.number, now.since(known.used)));
-        let losses = losses.map(|known| known.losses.clone()).unwrap_or_default();
-        let awaited = (losses.are_many() && repeated.is_none()).then(|| Box::new(losses.clone()));
+        let goes_on = |known: &&Transaction| {
+            known.losses.goes_on(
+                known.number,
+                known.used.since(known.begun),
+                now.since(known.used),
+                id.number,
+            )
+        };
+        let losses =
+            repeated.or(failed.filter(goes_on)).map(|known| known.losses.clone()).unwrap_or_default();
+        let may_count = losses.allows_counters();
+        let awaited = (losses.wait().is_some() && repeated.is_none()).then(|| Box::new(losses.clone()));
         let transaction = Transaction {
             number: id.number,
             user: cx.user,
@@ -327,7 +328,6 @@ impl TransactionRegistry {
             watched: None,
             locking: None,
             is_refused: false,
-            counter_losses: counter_losses.unwrap_or_default(),
             losses,
             in_line_since: repeated.and_then(|known| known.in_line_since),
             statement_lock: Arc::default(),
@@ -338,7 +338,7 @@ impl TransactionRegistry {
         let mut running = self.run(id, statement_lock);
         running.is_first = true;
         running.losses = awaited;
-        running.may_count = counter_losses.is_none_or(|(count, _)| count < COUNTER_LOSSES_MAX);
+        running.may_count = may_count;
         Ok(running)
     }
 
@@ -439,7 +439,7 @@ impl TransactionRegistry {
         if let (Phase::Open(at), Phase::Aborted) = (&known.phase, &phase)
             && let Some(shard) = at.writes.as_ref().and_then(|writes| writes.lost())
         {
-            known.losses.note(known.number, shard);
+            known.losses.note_document(known.number, shard);
         }
         let counter = match phase {
             Phase::Committed => Some(&self.committed),
@@ -501,8 +501,8 @@ impl TransactionRegistry {
     }
 
     /// Notes that a transaction has failed, and that a lock in place of its counters might have saved it.
-    pub(super) fn note_counter_loss(&self, id: TransactionId, now: MonoTime) {
-        self.with(id, |known| known.counter_losses = (known.counter_losses.0 + 1, now));
+    pub(super) fn note_counter_loss(&self, id: TransactionId) {
+        self.with(id, |known| known.losses.note_counters(id.number));
     }
 
     /// Closes a cursor when the session's transaction ends.

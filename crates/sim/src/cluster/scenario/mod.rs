@@ -202,6 +202,7 @@ const CONTENTION_SCENARIOS: &[(&str, Scenario)] = scenarios![
     claims::the_queue_runs_empty,
     counters::a_counter_is_changed_before_find_and_modify,
     counters::a_slow_transaction_waits_in_line,
+    replacements::a_collection_is_renamed_before_a_commit,
 ];
 
 const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![

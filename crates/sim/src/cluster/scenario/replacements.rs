@@ -79,6 +79,16 @@ pub(super) async fn rename(fixture: &Fixture, from: &str, to: &str) -> Outcome {
     fixture.command(|router, cx| async move { router.rename_collection(&cx, command).await }).await
 }
 
+/// Otherwise the collection would get a write after its rename was acknowledged.
+pub(super) async fn a_collection_is_renamed_before_a_commit(fixture: &Fixture) -> Outcome {
+    let transaction = fixture.increment_both(1).await?;
+    let renamed = fixture.world.pick(&[PARTICIPANT, ANCHOR]);
+    rename(fixture, renamed, "renamed").await?;
+    expect("whether the transaction is committed", transaction.try_commit(ROUTER).await, Some(false))?;
+    rename(fixture, "renamed", renamed).await?;
+    fixture.expect_both(0).await
+}
+
 pub(super) async fn a_commit_is_retried_without_its_token_after_a_drop(fixture: &Fixture) -> Outcome {
     fixture.upgrade().await?;
     let mut transaction = fixture.begin(1).await?;

@@ -32,7 +32,9 @@ use self::table::{Ahead, DocumentId, LockTable, QueuePosition, of_session};
 use self::waits::{LockWait, Waits};
 
 /// How long a plain command waits for open transactions in all. A program may itself keep the transaction open.
-pub const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The same for a transaction in a line.
+pub const LINE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The same for a statement of a transaction.
 pub(crate) const STATEMENT_WAIT_MAX: Duration = Duration::from_millis(100);
 /// How long a router may take to answer somebody who waits.
@@ -300,11 +302,11 @@ impl OpenTransactions {
         key: &Bytes,
     ) -> Result<()> {
         let line = self.enqueue((shard, [&[LINE_TAG], &key[..]].concat().into()), true);
-        if self.wait(cx, &line, WRITE_WAIT_MAX, &|ahead| ahead != Ahead::Nothing).await? != Ahead::Nothing {
+        if self.wait(cx, &line, LINE_WAIT_MAX, &|ahead| ahead != Ahead::Nothing).await? != Ahead::Nothing {
             return Err(conflict());
         }
         let contended = self.try_lock(owner, shard, std::slice::from_ref(key));
-        self.lock(cx, (owner, Locking::Wait, WRITE_WAIT_MAX), shard, contended).await
+        self.lock(cx, (owner, Locking::Wait, LINE_WAIT_MAX), shard, contended).await
     }
 
     /// Releases what a transaction has in a shard.

@@ -1,12 +1,26 @@
-//! Keeps a transaction from committing into a collection that an undo has renamed since its snapshot.
+//! Keeps a transaction from committing into a collection that was renamed since its snapshot.
 //!
-//! A commit follows its shards through a rename. But the undo has not seen these writes, so they would leave their name without being
-//! listed. Always holds: this node's copy of the catalog's log has the rename, if the record by which the commit is routed has its result.
+//! A client that has seen the rename would not expect further writes, and an undo has not listed them. Always holds: the record by which a
+//! commit is routed has every rename that its shard has adopted, and this node's copy of the catalog's log has these too.
 
 use base::{CollectionId, EventPosition, Result, Timestamp};
+use catalog::CollectionRecord;
 use catalog::log::{DefinitionChange, LogRecord};
 use cluster::Cluster;
+use cluster::context::read_time::{Names, ReadTime};
 use storage::Direction;
+
+/// Whether a collection has another name than in the snapshot of a client's transaction. One that is newer must be as it was created.
+pub(super) fn is_renamed(at: &ReadTime, record: &CollectionRecord) -> bool {
+    let then = match &at.names {
+        Names::Copied(catalog) => Some(catalog),
+        _ => at.catalog.get(),
+    };
+    then.is_some_and(|then| match then.collection(record.id) {
+        Some(earlier) => earlier.namespace != record.namespace,
+        None => record.revision != Default::default(),
+    })
+}
 
 /// Whether an undo has renamed or restored a collection after a time.
 pub(super) async fn is_renamed_by_undo(
