@@ -35,7 +35,7 @@ struct Arguments {
     #[arg(long, value_enum)]
     kind: Option<KindArgument>,
     /// Begin all seeds with two copies and a witness, or with `false` none. By default, four of nineteen seeds do.
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", conflicts_with_all = ["model", "calls", "known", "bug"])]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", conflicts_with_all = ["model", "calls", "known"])]
     witnesses: Option<bool>,
     /// Simulate a large cluster with this number of nodes, and the loss of the node with the most primaries.
     #[arg(long, value_name = "NODES", conflicts_with_all = ["kind", "faults"])]
@@ -301,10 +301,11 @@ fn print(
 /// The command with all options that shape a run, except for its seed.
 fn command(arguments: &Arguments, options: Options, faults: u64) -> String {
     let Arguments { shards, led, .. } = arguments;
-    let program = match (&arguments.bug, options.witnesses) {
-        (Some(bug), _) => format!("cargo run -p psdb-sim -- --bug {bug}"),
-        (None, Some(witnesses)) => format!("cargo run --release -p psdb-sim -- --witnesses {witnesses}"),
-        (None, None) => "cargo run --release -p psdb-sim --".to_owned(),
+    let witnesses =
+        options.witnesses.map_or_else(String::new, |witnesses| format!(" --witnesses {witnesses}"));
+    let program = match &arguments.bug {
+        Some(bug) => format!("cargo run -p psdb-sim -- --bug {bug}{witnesses}"),
+        None => format!("cargo run --release -p psdb-sim --{witnesses}"),
     };
     let rebuild = if arguments.no_rebuild { " --no-rebuild" } else { "" };
     let kind = KindArgument::value_variants().iter().find(|kind| Some(Kind::from(**kind)) == options.kind);

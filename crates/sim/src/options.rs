@@ -172,8 +172,9 @@ impl Options {
     pub(crate) fn has_witnesses(&self) -> bool {
         match (self.kind(), self.bug.0) {
             (Kind::Large(_) | Kind::Calls(_), _) => false,
-            (_, Some(bug)) if CONTENTION_BUGS.contains(&bug) => self.witnesses == Some(true),
-            (_, Some(bug)) => WITNESS_GROUP_BUGS.contains(&bug) || WITNESS_SCENARIO_BUGS.contains(&bug),
+            (_, Some(bug)) => self
+                .witnesses
+                .unwrap_or(WITNESS_GROUP_BUGS.contains(&bug) || WITNESS_SCENARIO_BUGS.contains(&bug)),
             (_, None) => self.witnesses.unwrap_or((13..17).contains(&(self.seed % 19))),
         }
     }
