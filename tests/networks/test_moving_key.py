@@ -2,12 +2,16 @@
 
 import os
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from pymongo.client_session import ClientSession
 
 from tests.harness import LinkedCluster, Processes, until
+
+# A lease takes three reads in 200 ms, if nodes are far apart or busy.
+TOO_RARE_FOR_A_LEASE_S = 0.11
 
 
 def move(session: ClientSession) -> None:
@@ -25,8 +29,11 @@ def test_a_read_that_a_reshard_spreads_finds_a_moving_key_once(tmp_path: Path) -
         shop.users.insert_one({"_id": 0, "email": "moving"})
         cluster.place("shop", home="c")
         session = shop.client.start_session()
-        # Too few for a read lease, with which this node would keep a cursor and its view.
-        cursors = [shop.command("find", "users", filter={"email": "moving"}, batchSize=0, session=session)["cursor"]["id"] for _ in range(20)]
+        cursors = []
+        for _ in range(20):
+            cursors.append(shop.command("find", "users", filter={"email": "moving"}, batchSize=0, session=session)["cursor"]["id"])
+            # With a read lease, this node would keep a cursor and its view.
+            time.sleep(TOO_RARE_FOR_A_LEASE_S)
         # The shard's cursors go with their node, so the reads continue in the new shards.
         far.stop()
         far.start()
