@@ -10,7 +10,7 @@ mod fault_injection;
 pub(crate) mod log_store;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,6 +76,8 @@ pub(crate) struct Group {
     silent_ticks: usize,
     /// What this replica adds to its election timeouts.
     delay_ticks: usize,
+    /// For each follower, the acknowledged entry that it has once seemed to lack.
+    doubted: BTreeMap<u64, u64>,
     entropy: Arc<dyn Entropy>,
 }
 
@@ -165,6 +167,7 @@ impl Group {
             returned: applied.get(),
             silent_ticks,
             delay_ticks,
+            doubted: BTreeMap::new(),
             entropy,
         };
         group.draw_election_timeout();
@@ -348,7 +351,7 @@ impl Group {
 
     /// Handles a message from a peer, which [`Group::check`] has accepted.
     pub(crate) fn step(&mut self, message: Message) {
-        if begins_election(&message) && self.silent_ticks > 0 {
+        if begins_election(&message) && self.silent_ticks > 0 || self.skips_rejection(&message) {
             return;
         }
         self.withdraw_for(&message);
@@ -356,6 +359,25 @@ impl Group {
         // The library returns an error for messages that it drops. Raft allows that messages are lost.
         let _ = self.stepping(|raw| raw.step(message));
         self.truncate_after(appended);
+    }
+
+    /// Whether a rejection may have been overtaken by an acknowledgement. The library would probe before the acknowledged entry, and
+    /// the log may be compacted there. The follower is probed once more, and believed if it really has lost entries.
+    fn skips_rejection(&mut self, message: &Message) -> bool {
+        let is_rejection = message.reject && message.get_msg_type() == MessageType::MsgAppendResponse;
+        let is_current = is_rejection && self.leads() && message.term == self.raw.raft.term;
+        let Some(progress) = is_current.then(|| self.raw.raft.mut_prs().get_mut(message.from)).flatten()
+        else {
+            return false;
+        };
+        // A replica that does not exist names no entry.
+        let skips = (progress.state, progress.next_idx) == (ProgressState::Probe, message.index + 1)
+            && (1..progress.matched).contains(&message.reject_hint)
+            && self.doubted.insert(message.from, progress.matched) != Some(progress.matched);
+        if skips {
+            progress.resume();
+        }
+        skips
     }
 
     /// Ends this replica's pre-vote if the message is that of a better rival: one with a newer log, or the same log and a lower id. Each
@@ -412,6 +434,7 @@ impl Group {
     /// Applies a committed change of the membership. Returns the new configuration and the new replicas.
     pub(crate) fn apply_change(&mut self, data: &[u8]) -> storage::Result<(ConfState, Added)> {
         let (change, added) = decode_conf_change(data)?;
+        self.doubted.clear();
         let state = self.raw.apply_conf_change(&change);
         let state = state.map_err(|error| {
             Fault::corruption(format!("a committed change of membership cannot be made: {error}"))

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::NodeId;
 use bytes::Bytes;
+use raft::eraftpb::Message;
 use replica::pace::Priority;
 use replica::snapshot::{Chunk, NotInstalled, SnapshotHeader, SnapshotOffer, Step, Undelivered};
 use replica::{MemberChange, SnapshotReceiver};
@@ -102,6 +103,26 @@ async fn a_receiver_that_writers_have_outrun_may_lag_twice_as_far() {
     assert_eq!(attempts, 3, "the log keeps 8, 16 and 32 times its usual entries");
     let applied = |node| cluster.node(node).host.replicas()[0].applied;
     assert_eq!(applied(LEARNER), applied(LEADER));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejection_of_acknowledged_entries_causes_a_snapshot_only_if_it_is_repeated() {
+    let (cluster, offer) = group_with_offer().await;
+    write(&cluster, 2 * LOG_ENTRIES).await;
+    cluster.cut(LEADER, LEARNER);
+    let acknowledgement = cluster.install(LEADER, LEARNER, &offer).await;
+    let (leader, has) = (&cluster.node(LEADER).host, acknowledgement.index);
+    let rejection =
+        |index, reject_hint| Message { reject: true, index, reject_hint, ..acknowledgement.clone() };
+    leader.receive(LEARNER, SHARD, acknowledgement.clone());
+    drop(offer);
+    // The leader begins to probe after the acknowledged entry.
+    leader.receive(LEARNER, SHARD, rejection(has + 2, has));
+    for snapshots in [0, 1] {
+        leader.receive(LEARNER, SHARD, rejection(has, 1));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(cluster.keep_snapshots().len(), snapshots);
+    }
 }
 
 /// One for each pair.
