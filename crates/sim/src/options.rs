@@ -111,9 +111,10 @@ pub(crate) const SERIES_BUGS: [Bug; 1] = [Bug::PackedPairsNotCompared];
 pub(crate) const BIRTH_BUGS: [Bug; 2] = [Bug::LaterScanSkipsNotes, Bug::BornWithOneVoter];
 
 /// The bugs that the scenarios of vouches, copies, counters and claims find.
-pub(crate) const CONTENTION_BUGS: [Bug; 16] = [
+pub(crate) const CONTENTION_BUGS: [Bug; 17] = [
     Bug::VouchBeforeFsync,
     Bug::VouchWithoutMajority,
+    Bug::VouchDuringChange,
     Bug::VouchPastLeaseHolder,
     Bug::ReadBehindVouch,
     Bug::VouchNotConfirmed,

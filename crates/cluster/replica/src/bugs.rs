@@ -344,6 +344,8 @@ bugs! {
     VouchBeforeFsync = "vouch-before-fsync",
     /// A leader vouches although it and the router are no majority.
     VouchWithoutMajority = "vouch-without-majority",
+    /// A leader vouches while its voters change.
+    VouchDuringChange = "vouch-during-change",
     /// A leader vouches for an entry that the holder of a read lease may lack.
     VouchPastLeaseHolder = "vouch-past-lease-holder",
     /// A leader reads without an entry that it has vouched for.

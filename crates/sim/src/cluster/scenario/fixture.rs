@@ -7,10 +7,11 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::id::CATALOG_SHARD;
 use base::versions::SUPPORTED;
 use base::{NodeId, Result, SessionId, ShardId};
 use bson::{Bson, Document, doc};
-use catalog::{NodeFacts, SettingChange};
+use catalog::{Command, NodeFacts, SettingChange};
 use query::transaction::TransactionStep;
 use router::command::{FindCommand, ReadSpec, WriteCommand, WriteReply, WriteStatement};
 use router::peer::{Operation, PeerReply, PeerRequest, Peers};
@@ -25,6 +26,7 @@ use crate::boot::{self, peers::PeerConnections};
 use crate::cluster::client::{encode, namespace, update_statement};
 use crate::cluster::{check, nodes};
 use crate::faults::{self, Ending};
+use crate::groups::{self, Member};
 use crate::rpc::{CallFailure, call_router};
 use crate::world::gates::{Effect, Gate};
 use crate::world::network::NetworkConditions;
@@ -135,6 +137,15 @@ impl Fixture {
             (namespace(collection), ShardSelector::Hash(hash), boot::facts(to.get()).name);
         self.command(|router, cx| async move { router.move_shard(&cx, &namespace, &shard, &name).await })
             .await
+    }
+
+    /// Begins to move a replica.
+    pub(super) async fn move_replica(&self, shard: ShardId, from: NodeId, to: NodeId) -> Outcome {
+        let Some(Member::Catalog(catalog)) = groups::leader(&self.world, CATALOG_SHARD) else {
+            return Err("the catalog has no leader".to_owned());
+        };
+        let command = Command::MoveReplica { shard, from, to, cancels_seen: 0 };
+        Ok(catalog.write(command).await.map(drop).map_err(CallFailure::Refused)?)
     }
 
     pub(super) async fn set(&self, name: &str, value: impl Into<Bson>) -> Outcome {

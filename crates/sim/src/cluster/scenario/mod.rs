@@ -203,6 +203,7 @@ const CONTENTION_SCENARIOS: &[(&str, Scenario)] = scenarios![
     counters::a_counter_is_changed_before_find_and_modify,
     counters::a_slow_transaction_waits_in_line,
     replacements::a_collection_is_renamed_before_a_commit,
+    vouches::the_router_has_just_got_its_vote,
 ];
 
 const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![
@@ -232,6 +233,8 @@ const WITNESS_SCENARIOS: &[(&str, Scenario)] = scenarios![
     pairs::the_second_node_is_given_up_and_replaced,
     pairs::three_nodes_shrink_to_two,
     pairs::a_shard_is_split_while_the_second_copy_is_away,
+    vouches::one_of_the_two_disks_is_late,
+    vouches::other_nodes_read_at_once,
 ];
 
 /// The number of scenarios with two copies, most of them with witnesses.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::{Code, NodeId};
-use catalog::Command;
 use router::peer::PeerRequest;
 use router::read_time::{ReadAt, TransactionStatement};
 use router::{FIRST_NODE, OperationContext, ReadBackend};
@@ -17,7 +16,7 @@ use super::fixture::{
 };
 use crate::cluster::check;
 use crate::faults::isolation;
-use crate::groups::{self, Member};
+use crate::groups;
 use crate::rpc::CallFailure;
 use crate::world::gates::Effect;
 use crate::world::sleep_ms;
@@ -57,11 +56,7 @@ pub(super) async fn silent_voters_are_replaced(fixture: &Fixture) -> Outcome {
 
 pub(super) async fn move_replicas(fixture: &Fixture, from: [NodeId; 2], to: [NodeId; 2]) -> Outcome {
     for (from, to) in from.into_iter().zip(to) {
-        let Some(Member::Catalog(catalog)) = groups::leader(&fixture.world, CATALOG_SHARD) else {
-            return Err("the catalog has no leader".to_owned());
-        };
-        let command = Command::MoveReplica { shard: fixture.shard(PARTICIPANT)?, from, to, cancels_seen: 0 };
-        catalog.write(command).await.map_err(CallFailure::Refused)?;
+        fixture.move_replica(fixture.shard(PARTICIPANT)?, from, to).await?;
         sleep_ms(200).await;
         fixture.await_replicas().await?;
         // The catalog learns a moment later that the replica has left.

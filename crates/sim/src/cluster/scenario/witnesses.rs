@@ -6,12 +6,11 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::id::CATALOG_SHARD;
 use base::{Code, NodeId, ShardId};
 use bson::doc;
+use catalog::ShardPlacement;
 use catalog::locality::Domain;
 use catalog::policy::Policy;
-use catalog::{Command, ShardPlacement};
 use futures::join;
 use router::read_time::ReadAt;
 use router::{ClusterBackend, FIRST_NODE, OperationContext, WriteBackend};
@@ -40,7 +39,7 @@ const FAILOVER: Duration = Duration::from_secs(5);
 const DISTANCE_MS: u64 = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ThirdNode {
+pub(super) enum ThirdNode {
     OnlyWitness,
     WithData,
     Either,
@@ -48,15 +47,15 @@ enum ThirdNode {
 
 /// The shard of [`PARTICIPANT`], and the nodes of its replicas.
 #[derive(Clone, Copy)]
-struct Group {
+pub(super) struct Group {
     shard: ShardId,
-    primary: NodeId,
-    secondary: NodeId,
-    witness: NodeId,
+    pub(super) primary: NodeId,
+    pub(super) secondary: NodeId,
+    pub(super) witness: NodeId,
 }
 
 /// Adds two more nodes with replicas and the two routers to the first node, and creates both collections.
-async fn form(fixture: &Fixture, third: ThirdNode) -> Outcome<Group> {
+pub(super) async fn form(fixture: &Fixture, third: ThirdNode) -> Outcome<Group> {
     let world = &fixture.world;
     world.network.report_outages();
     fixture.join(2, true).await?;
@@ -206,11 +205,7 @@ pub(super) async fn the_witness_leads_beside_an_empty_copy(fixture: &Fixture) ->
     nodes::set_factor(world, 2).await;
     let (shard, new) = (group.shard, fixture.join(NEW_MACHINE, true).await?);
     world.network.block(&[(group.primary, new), (new, group.primary)].into());
-    let Some(Member::Catalog(catalog)) = groups::leader(world, CATALOG_SHARD) else {
-        return Err("the catalog has no leader".to_owned());
-    };
-    let command = Command::MoveReplica { shard, from: group.secondary, to: new, cancels_seen: 0 };
-    catalog.write(command).await.map_err(CallFailure::Refused)?;
+    fixture.move_replica(shard, group.secondary, new).await?;
     let has_learner =
         || groups::leader(world, shard).is_some_and(|leader| leader.membership().copies().len() == 3);
     check::await_none(30, || (!has_learner()).then(|| "the move does not begin".to_owned())).await?;

@@ -45,6 +45,12 @@ impl<M: StateMachine> Leader<M> {
     /// Answers the clients whose entries have become durable here, as far as it can vouch for them. Called in each turn.
     #[inline]
     pub(crate) fn answer_vouched(&mut self, core: &Core, grants: &Grants) {
+        if self.awaiting_commit.iter().any(|waiting| !waiting.vouchees.is_empty()) {
+            self.vouch(core, grants);
+        }
+    }
+
+    fn vouch(&mut self, core: &Core, grants: &Grants) {
         let is_durable =
             |index: LogIndex| index <= core.group.durable_index() || core.has_bug(Bug::VouchBeforeFsync);
         for waiting in self.awaiting_commit.iter_mut().take_while(|waiting| is_durable(waiting.index)) {
@@ -71,7 +77,8 @@ fn completing_follower(core: &Core, grants: &Grants, node: NodeId, index: LogInd
     let is_there =
         |voter: &&ReplicaId| members.nodes.get(voter) == Some(&node) && !members.is_witness(**voter);
     let follower = *members.voters.iter().find(is_there).filter(|voter| **voter != core.own())?;
-    let is_steady = !members.is_joint() && !core.group.has_pending_change();
+    let is_steady =
+        !members.is_joint() && !core.group.has_pending_change() || core.has_bug(Bug::VouchDuringChange);
     let are_majority = is_steady && members.voters.contains(&core.own()) && members.voters.len() <= 3;
     let progress = core.group.progress(follower)?;
     let is_sent = progress.state == ProgressState::Replicate && progress.next_idx > index.get();
