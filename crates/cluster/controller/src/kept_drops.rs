@@ -45,7 +45,9 @@ pub(crate) async fn find_large(
     let is_large = |record: &&Arc<CollectionRecord>| {
         let mut shards = record.shard_map.shards.iter().map(|own| sizes.get(&own.shard));
         let size = shards.try_fold((0, 0), |sum, size| size.map(|size| (sum.0 + size.0, sum.1 + size.1)));
-        let least = if catalog.settings().migrated().has(&record.namespace) { 1 } else { LARGE_DOCUMENTS };
+        let is_migrated =
+            catalog.settings().migrated().has(&record.namespace.database, &record.namespace.collection);
+        let least = if is_migrated { 1 } else { LARGE_DOCUMENTS };
         size.is_none_or(|(documents, bytes)| documents >= least || bytes >= LARGE_BYTES)
     };
     young.into_iter().filter(is_large).map(|record| record.id).collect()

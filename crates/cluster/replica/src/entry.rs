@@ -71,6 +71,7 @@ impl Entry {
 /// Collects the changes of many commands into one entry.
 #[derive(Debug)]
 pub struct EntryBuilder {
+    /// Empty until the first change, whose size decides the capacity.
     bytes: Vec<u8>,
     /// Tells the keys whose values may repeat earlier ones.
     repeats: Option<fn(&[u8]) -> bool>,
@@ -82,15 +83,13 @@ pub struct EntryBuilder {
     rebuilt_bytes: usize,
 }
 
-/// Room for one small document with its retry record, so that such an entry is allocated once.
-const SMALL_ENTRY_BYTES: usize = 384;
+/// Room for the counters, the event and the head of the change log, which follow one small document.
+const SMALL_MARGIN_BYTES: usize = 256;
 
 impl Default for EntryBuilder {
     fn default() -> EntryBuilder {
-        let mut bytes = Vec::with_capacity(SMALL_ENTRY_BYTES);
-        bytes.resize(HEADER_BYTES, 0);
         EntryBuilder {
-            bytes,
+            bytes: Vec::new(),
             repeats: None,
             sources: Sources::default(),
             saved_bytes: 0,
@@ -123,8 +122,10 @@ impl EntryBuilder {
             let plain = batch.ops.iter().filter(|op| !self.repeats.is_some_and(|repeats| repeats(op.key())));
             let bytes: usize = plain.map(|op| 8 + op.key().len() + op.value().map_or(0, Bytes::len)).sum();
             // The margin is for events and for the entry's end, which would otherwise double a large entry.
-            self.bytes.reserve(bytes + bytes / 8);
+            let first = if self.bytes.is_empty() { HEADER_BYTES + SMALL_MARGIN_BYTES } else { 0 };
+            self.bytes.reserve(first + bytes + bytes / 8);
         }
+        self.begin();
         for range in batch.deleted_ranges.iter().filter(|range| !range.is_empty()) {
             self.bytes.push(DELETE_RANGE);
             self.push_slice(&range.start);
@@ -138,6 +139,13 @@ impl EntryBuilder {
                     self.push_slice(key);
                 }
             }
+        }
+    }
+
+    fn begin(&mut self) {
+        if self.bytes.is_empty() {
+            self.bytes.reserve(HEADER_BYTES + SMALL_MARGIN_BYTES);
+            self.bytes.resize(HEADER_BYTES, 0);
         }
     }
 
@@ -169,16 +177,17 @@ impl EntryBuilder {
 
     /// Whether no change was added.
     pub fn is_empty(&self) -> bool {
-        self.bytes.len() == HEADER_BYTES
+        self.bytes.len() <= HEADER_BYTES
     }
 
     /// Bytes of the entry so far, when it is decoded.
     pub fn len_bytes(&self) -> usize {
-        self.bytes.len() + self.saved_bytes + self.rebuilt_bytes
+        self.bytes.len().max(HEADER_BYTES) + self.saved_bytes + self.rebuilt_bytes
     }
 
     /// The finished entry.
     pub fn finish(mut self, timestamp: Timestamp) -> Vec<u8> {
+        self.begin();
         if self.saved_bytes == 0 && self.bases.is_empty() {
             return seal(self.bytes, VERSION, timestamp);
         }

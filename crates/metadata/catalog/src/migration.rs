@@ -42,18 +42,18 @@ impl<'s> MigratedNames<'s> {
     }
 
     /// Whether a migration is filling this collection or view.
-    pub fn has(self, name: &Namespace) -> bool {
+    pub fn has(self, database: &str, collection: &str) -> bool {
         if self.settings.with_prefix(SETTING).next().is_none() {
             return false;
         }
-        let name = name.full_name();
+        let name = [database, ".", collection].concat();
         let part = self.settings.get(&format!("{SETTING}{}", part_of(&name))).and_then(Bson::as_array);
         part.is_some_and(|names| names.binary_search_by_key(&Some(name.as_str()), Bson::as_str).is_ok())
     }
 
     /// Fails with `IllegalOperation` (20) if a migration is filling this collection or view.
     pub fn check(self, name: &Namespace) -> Result<()> {
-        if self.has(name) { Err(refusal(&name.full_name())) } else { Ok(()) }
+        if self.has(&name.database, &name.collection) { Err(refusal(&name.full_name())) } else { Ok(()) }
     }
 
     /// The same for all collections and views of a database.

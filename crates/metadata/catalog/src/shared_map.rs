@@ -3,6 +3,7 @@
 //! It is a B-tree of two levels whose clones share their leaves. A change copies one leaf and the list of leaves, and a comparison
 //! of two versions skips the leaves that they share. Invariant: no leaf is empty.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 const LEAF_PAIRS_MAX: usize = if cfg!(test) { 4 } else { 128 };
@@ -25,8 +26,14 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// The value of a key.
     #[inline]
     pub fn get(&self, key: &K) -> Option<&V> {
-        let leaf = self.leaves.get(self.leaf_of(key))?;
-        position(leaf, key).ok().map(|at| &leaf[at].1)
+        self.get_by(|other| other.cmp(key))
+    }
+
+    /// The same for the key with which `order` compares its argument.
+    #[inline]
+    pub(crate) fn get_by(&self, order: impl Fn(&K) -> Ordering) -> Option<&V> {
+        let leaf = self.leaves.get(self.leaf_by(&order))?;
+        leaf.binary_search_by(|(key, _)| order(key)).ok().map(|at| &leaf[at].1)
     }
 
     /// Sets the value of a key.
@@ -95,7 +102,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// The number of the leaf in which a key belongs.
     #[inline]
     fn leaf_of(&self, key: &K) -> usize {
-        self.leaves.get(1..).map_or(0, |later| later.partition_point(|leaf| leaf[0].0 <= *key))
+        self.leaf_by(|other| other.cmp(key))
+    }
+
+    #[inline]
+    fn leaf_by(&self, order: impl Fn(&K) -> Ordering) -> usize {
+        self.leaves.get(1..).map_or(0, |later| later.partition_point(|leaf| order(&leaf[0].0).is_le()))
     }
 }
 

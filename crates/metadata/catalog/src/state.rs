@@ -283,6 +283,12 @@ impl Catalog {
         self.collections.get(self.names.get(namespace)?)
     }
 
+    /// Whether [`Catalog::find`] would find a collection, for callers that have no [`Namespace`] yet.
+    pub fn has_collection(&self, database: &str, collection: &str) -> bool {
+        let order = |name: &Namespace| (&*name.database, &*name.collection).cmp(&(database, collection));
+        self.names.get_by(order).is_some()
+    }
+
     /// The collection with this id, including dropped ones.
     pub fn collection(&self, id: CollectionId) -> Option<&Arc<CollectionRecord>> {
         self.collections.get(&id)

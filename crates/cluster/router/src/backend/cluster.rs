@@ -134,9 +134,10 @@ backend_part!(
         }
 
         /// Whether that copy says that a migration is filling a collection, or lacks the collection.
-        fn may_be_migrated(&self, name: &Namespace) -> bool {
+        fn may_be_migrated(&self, database: &str, collection: &str) -> bool {
             let catalog = self.cluster.catalog.copy();
-            catalog.find(name).is_none() || catalog.settings().migrated().has(name)
+            !catalog.has_collection(database, collection)
+                || catalog.settings().migrated().has(database, collection)
         }
 
         /// The collections in that copy.

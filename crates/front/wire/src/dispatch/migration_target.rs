@@ -14,7 +14,9 @@ use crate::command::writes::bulk_write;
 #[inline]
 pub(crate) fn may_refuse(call: &Call<'_>) -> bool {
     let mut is_in_doubt = call.spec.name == "dropDatabase";
-    for_each_written(call, &mut |name| is_in_doubt |= call.state.backend.may_be_migrated(&name));
+    for_each_written(call, &mut |database, name| {
+        is_in_doubt |= call.state.backend.may_be_migrated(database, name)
+    });
     is_in_doubt && !is_migration(call)
 }
 
@@ -25,7 +27,7 @@ pub(crate) async fn check(call: &Call<'_>) -> Result<()> {
         return settings.migrated().check_database(call.database);
     }
     let mut written = Vec::new();
-    for_each_written(call, &mut |name| written.push(name));
+    for_each_written(call, &mut |database, name| written.extend(Namespace::new(database, name)));
     written.iter().try_for_each(|name| settings.migrated().check(name))
 }
 
@@ -36,22 +38,30 @@ fn is_migration(call: &Call<'_>) -> bool {
 
 /// Visits the collections whose documents or definitions a command changes. If a name is not valid, the command fails by itself.
 /// A migration leaves the shards and the search indexes to the operator.
-fn for_each_written(call: &Call<'_>, visit: &mut dyn FnMut(Namespace)) {
-    let mut visit = |name: Namespace| match name.collection.strip_prefix(BUCKETS_PREFIX) {
-        Some(series) => visit(Namespace { collection: series.to_owned(), database: name.database }),
-        None => visit(name),
-    };
+fn for_each_written(call: &Call<'_>, visit: &mut dyn FnMut(&str, &str)) {
+    let mut visit =
+        |database: &str, name: &str| visit(database, name.strip_prefix(BUCKETS_PREFIX).unwrap_or(name));
+    let target = || call.target.decode().and_then(|name| name.as_str());
     match call.spec.name {
         "insert" | "update" | "delete" | "findAndModify" | "create" | "collMod" | "convertToCapped"
-        | "drop" | "createIndexes" | "dropIndexes" => call.namespace().into_iter().for_each(&mut visit),
-        "aggregate" | "mapReduce" => aggregate::output(call).into_iter().for_each(&mut visit),
-        "bulkWrite" => bulk_write::namespaces(call).into_iter().flatten().for_each(&mut visit),
+        | "drop" | "createIndexes" | "dropIndexes" => {
+            target().into_iter().for_each(|name| visit(call.database, name))
+        }
+        "aggregate" | "mapReduce" => {
+            aggregate::output(call).iter().for_each(|name| visit(&name.database, &name.collection));
+        }
+        "bulkWrite" => {
+            bulk_write::namespaces(call)
+                .iter()
+                .flatten()
+                .for_each(|name| visit(&name.database, &name.collection));
+        }
         "cloneCollectionAsCapped" => {
-            call.namespace_of(call.fields.value("toCollection")).into_iter().for_each(&mut visit);
+            call.fields.str("toCollection").into_iter().for_each(|name| visit(call.database, name))
         }
         "renameCollection" => {
-            let names = [call.target.decode().and_then(|from| from.as_str()), call.fields.str("to")];
-            names.into_iter().flatten().flat_map(Namespace::parse).for_each(&mut visit);
+            let names = [target(), call.fields.str("to")].into_iter().flatten();
+            names.filter_map(|name| name.split_once('.')).for_each(|(database, name)| visit(database, name));
         }
         _ => {}
     }

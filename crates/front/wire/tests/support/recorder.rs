@@ -619,8 +619,8 @@ impl ClusterBackend for Recorder {
         Box::pin(async move { self.settings() })
     }
 
-    fn may_be_migrated(&self, name: &Namespace) -> bool {
-        self.settings().migrated().has(name)
+    fn may_be_migrated(&self, database: &str, collection: &str) -> bool {
+        self.settings().migrated().has(database, collection)
     }
 
     fn settings(&self) -> Arc<Settings> {
