@@ -84,7 +84,7 @@ pub struct EntryBuilder {
 }
 
 /// Room for the counters, the event and the head of the change log, which follow one small document.
-const SMALL_MARGIN_BYTES: usize = 256;
+const SMALL_MARGIN_BYTES: usize = 448;
 
 impl Default for EntryBuilder {
     fn default() -> EntryBuilder {

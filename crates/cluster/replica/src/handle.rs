@@ -277,28 +277,34 @@ impl<M: StateMachine> ReplicaHandle<M> {
     }
 
     /// As [`ReplicaHandle::write`], for commands of the cluster itself, which are not counted.
-    pub fn write_internal(&self, command: M::Command) -> impl Future<Output = base::Result<M::Reply>> {
+    pub async fn write_internal(&self, command: M::Command) -> base::Result<M::Reply> {
+        self.write_at_once(command).await
+    }
+
+    /// The same, but the command is sent by this call, and not by the first poll. So the future, which callers copy, is small.
+    pub fn write_at_once(&self, command: M::Command) -> impl Future<Output = base::Result<M::Reply>> {
         self.submit(command, None)
     }
 
-    async fn submit(&self, command: M::Command, vouchee: Option<Box<Vouchee>>) -> base::Result<M::Reply> {
+    fn submit(
+        &self,
+        command: M::Command,
+        vouchee: Option<Box<Vouchee>>,
+    ) -> impl Future<Output = base::Result<M::Reply>> {
         let (answer, answered) = oneshot::channel();
-        // Only a full queue keeps the command in this future, which callers copy.
-        match self.owner.commands.try_send(Request {
-            command,
-            answer,
-            deferral: None,
-            bill: Bill::current(),
-            vouchee,
-        }) {
-            Ok(()) => {}
-            Err(TrySendError::Full(request)) => {
-                let sent = Box::pin(self.owner.commands.send(request)).await;
-                sent.map_err(|_| self.gone())?;
+        let request = Request { command, answer, deferral: None, bill: Bill::current(), vouchee };
+        let sending = match self.owner.commands.try_send(request) {
+            Ok(()) => None,
+            Err(TrySendError::Full(request) | TrySendError::Closed(request)) => {
+                Some(Box::pin(self.owner.commands.send(request)))
             }
-            Err(TrySendError::Closed(_)) => return Err(self.gone()),
+        };
+        async move {
+            if let Some(sending) = sending {
+                sending.await.map_err(|_| self.gone())?;
+            }
+            answered.await.unwrap_or_else(|_| Err(self.interrupted()))
         }
-        answered.await.unwrap_or_else(|_| Err(self.interrupted()))
     }
 
     /// A view that contains every write that was answered before the call, with the published state. Waits until all

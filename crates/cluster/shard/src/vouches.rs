@@ -17,7 +17,7 @@ pub(crate) fn write<'a>(
     command: ShardCommand,
 ) -> impl Future<Output = Result<ShardReply>> {
     match cx.offload.vouching().filter(|vouching| vouching.shard == shard.shard()) {
-        None => Either::Left(shard.write_internal(command)),
+        None => Either::Left(shard.write_at_once(command)),
         Some(vouching) => Either::Right(write_vouched(vouching, shard, command).boxed()),
     }
 }

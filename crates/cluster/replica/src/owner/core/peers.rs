@@ -87,7 +87,8 @@ impl Core {
 
     /// Whether this replica is the only member of its group.
     pub(crate) fn is_alone(&self) -> bool {
-        self.members().nodes.keys().all(|replica| *replica == self.own())
+        let nodes = &self.members().nodes;
+        nodes.len() == usize::from(nodes.contains_key(&self.own()))
     }
 
     /// Whether this replica leads a group with other voting copies.
