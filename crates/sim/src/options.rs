@@ -131,6 +131,9 @@ pub(crate) const CONTENTION_BUGS: [Bug; 17] = [
     Bug::ClaimPastCut,
 ];
 
+/// The bugs of reads beside transactions.
+pub(crate) const OVERLAP_BUGS: [Bug; 2] = [Bug::OverlapIgnored, Bug::JoinOverlapIgnored];
+
 /// The bugs that random operations by a unique key find.
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];
 
@@ -218,6 +221,7 @@ impl Options {
                 }
                 Bug::SwapUnchecked => Kind::Scenario,
                 _ if WITNESS_SCENARIO_BUGS.contains(&bug) => Kind::Scenario,
+                _ if OVERLAP_BUGS.contains(&bug) => Kind::Scenario,
                 _ if SERIES_BUGS.contains(&bug) || BIRTH_BUGS.contains(&bug) => Kind::Scenario,
                 _ if CONTENTION_BUGS.contains(&bug) => self.kind.unwrap_or(Kind::Scenario),
                 _ if KEY_BUGS.contains(&bug) => Kind::Keys,

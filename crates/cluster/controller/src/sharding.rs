@@ -557,7 +557,11 @@ fn key_fields(key: &Document) -> Result<Vec<String>> {
             let message = format!("the field '{path}' of a shard key must be 1 or \"hashed\", not {order}");
             return Err(Error::bad_value(message));
         }
-        if path.split('.').any(|part| part.is_empty() || part.starts_with('$')) {
+        let is_of_reference = |depth, part| depth > 0 && ["$id", "$ref", "$db"].contains(&part);
+        let mut parts = path.split('.').enumerate();
+        if parts
+            .any(|(depth, part)| part.is_empty() || part.starts_with('$') && !is_of_reference(depth, part))
+        {
             return Err(Error::bad_value(format!("'{path}' cannot be a field of a shard key")));
         }
         Ok(path.clone())

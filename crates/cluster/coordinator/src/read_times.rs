@@ -77,6 +77,8 @@ pub struct ReadTimes {
     recent: Mutex<BTreeMap<Timestamp, (base::MonoTime, Arc<ReadTime>)>>,
     /// Times of snapshot reads before their first renewal, and when each was chosen.
     unrenewed: Mutex<VecDeque<(base::MonoTime, Timestamp)>>,
+    /// The times of joins, and when each is to be renewed.
+    of_joins: Mutex<Vec<(base::MonoTime, Weak<ReadTime>)>>,
     /// When each node last did not answer.
     silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
     /// The nodes that have exceeded [`PAUSE_MS_MAX`], and have neither answered nor lost their connection since.
@@ -89,7 +91,7 @@ pub struct ReadTimes {
 pub(crate) enum Purpose<'a> {
     /// A snapshot read, whose client may name the time to any node later.
     Read,
-    /// A client's transaction, which stays on this node. It does not wait for these far nodes.
+    /// A client's transaction or a join, which stays on this node. It does not wait for these far nodes.
     Transaction(&'a [NodeId]),
     /// One operation on one collection, whose client knows nothing of it. It needs only the nodes of that collection, and no catalog.
     Operation(&'a CollectionRecord),
@@ -163,6 +165,7 @@ impl ReadTimes {
             data_nodes,
             recent,
             unrenewed: Mutex::default(),
+            of_joins: Mutex::default(),
             silent,
             hung: Mutex::default(),
             first_lead,
@@ -191,6 +194,14 @@ impl ReadTimes {
         if recent.len() > REMEMBERED_MAX {
             recent.pop_first();
         }
+        Ok(chosen)
+    }
+
+    /// Such a time for all collections, of which the client knows nothing. It stays open until it is dropped.
+    pub(crate) async fn choose_for_join(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
+        let shared = self.share(cx, &self.of_transactions[0], Purpose::Transaction(&[])).await?;
+        let chosen = Arc::new(ReadTime { hidden: Some(()), ..ReadTime::clone(&shared) });
+        self.of_joins.lock().push((self.cluster.clock.monotonic() + FIRST_RENEWAL, Arc::downgrade(&chosen)));
         Ok(chosen)
     }
 
@@ -312,6 +323,7 @@ impl ReadTimes {
                     }
                 }
             }
+            chosen.hidden = matches!(purpose, Purpose::Operation(_)).then_some(());
             chosen.names = match purpose {
                 Purpose::Operation(record) => Names::Only(record.id),
                 _ => match self.catalog_then(cx, &chosen).await? {
@@ -541,11 +553,19 @@ impl ReadTimes {
         Ok(Arc::clone(known))
     }
 
-    /// Tells the nodes with data that these times are still used, and those of recent snapshot reads.
+    /// Tells the nodes with data that these times are still used, and those of recent snapshot reads and of joins.
     pub(crate) fn renew(&self, mut times: BTreeSet<Timestamp>) {
         let now = self.cluster.clock.monotonic();
         let due = || self.unrenewed.lock().pop_front_if(|(chosen, _)| now.since(*chosen) >= FIRST_RENEWAL);
         times.extend(std::iter::from_fn(due).map(|(_, time)| time));
+        self.of_joins.lock().retain_mut(|(due, join)| {
+            let Some(join) = join.upgrade() else { return false };
+            if *due <= now {
+                *due = now + RENEWAL_INTERVAL;
+                times.insert(join.time);
+            }
+            true
+        });
         for time in times {
             self.cluster.host.renew_read_time(time);
             let nodes = self.nodes_with_data(&self.cluster.catalog.copy(), &BTreeSet::new());

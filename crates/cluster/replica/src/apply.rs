@@ -18,7 +18,7 @@ use crate::bugs::Bug;
 use crate::entry;
 use crate::fault::FaultLatch;
 use crate::host_context::HostContext;
-use crate::machine::StateMachine;
+use crate::machine::{Milestone, StateMachine};
 use crate::membership::MEMBERSHIP_KEY;
 use crate::metrics::count;
 use crate::shared::{Published, Shared};
@@ -253,6 +253,17 @@ impl<M: StateMachine> Applier<M> {
         let next_state = M::next_state(&self.published.state(), &batch)?;
         let held =
             next_state.as_ref().map(M::held_open).filter(|_| !self.context.has_bug(Bug::ClosedOverPrepared));
+        let completes = |next| M::is_complete(next) && !M::is_complete(&self.published.state());
+        let pass = |milestone| shared.pass(milestone, self.context.options.clock.monotonic());
+        if next_state.as_ref().is_some_and(completes) {
+            pass(Milestone::Relocation);
+        }
+        batch
+            .ops
+            .iter()
+            .filter(|op| op.value().is_none())
+            .filter_map(|op| M::milestone(op.key()))
+            .for_each(pass);
         let changes = batch.ops.len();
         let batch = self.swap_delayed(batch);
         let change = || apply(self.context.options.store.as_ref(), shared.name, &batch, last);

@@ -306,6 +306,10 @@ bugs! {
     PageEndsTooLate = "page-ends-too-late",
     /// A search returns a document again whose score has fallen since the last page.
     ChangedHitRepeated = "changed-hit-repeated",
+    /// A read of several shards counts although a transaction was committed during it.
+    OverlapIgnored = "overlap-ignored",
+    /// A join counts although a transaction of one shard was committed between its views of that shard.
+    JoinOverlapIgnored = "join-overlap-ignored",
     /// A witness that leads offers its empty keyspace as a snapshot.
     WitnessOffersSnapshot = "witness-offers-snapshot",
     /// While a witness leads, reads are answered for it by the copy that it is catching up.

@@ -260,6 +260,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.shared.changed_keys.load(Ordering::Relaxed)
     }
 
+    /// They cover every view that was opened before the call.
+    pub fn milestones(&self) -> crate::machine::Milestones {
+        self.shared.milestones()
+    }
+
     /// Whether the replica has ended: it was dropped, replaced or damaged, or its node stops.
     pub fn is_stopped(&self) -> bool {
         self.shared.is_over()

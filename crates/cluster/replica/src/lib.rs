@@ -96,7 +96,7 @@ pub use host::seed::SeedKeyspace;
 pub use host::witnesses::WitnessStatus;
 pub use host::{HostOf, ReplicaStatus};
 pub use host_context::{CompactionPolicy, HostOptions};
-pub use machine::{EvaluateContext, ReadView, StateMachine};
+pub use machine::{EvaluateContext, Milestone, Milestones, ReadView, StateMachine};
 pub use membership::{MemberChange, Membership};
 pub use metrics::HostMetrics;
 pub use position::Position;

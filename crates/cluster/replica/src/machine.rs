@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use base::versions::ClusterVersion;
-use base::{ShardId, Timestamp};
+use base::{MonoTime, ShardId, Timestamp};
 use storage::{KvBatch, View};
 
 use crate::entry::DeltaRole;
@@ -33,6 +33,20 @@ pub struct EvaluateContext {
     /// A version that all nodes of the cluster support.
     pub cluster_version: ClusterVersion,
 }
+
+/// What a replica remembers the latest time of, so that a read can tell whether it has overlapped a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Milestone {
+    /// It has got documents from elsewhere: it was opened, a reshard has filled it, or a document has changed its shard.
+    Relocation,
+    /// It has applied a transaction of this shard alone.
+    Commit,
+    /// It has applied its part of a transaction of several shards.
+    SpanningCommit,
+}
+
+/// The latest time of each [`Milestone`], in their order.
+pub type Milestones = [Option<MonoTime>; 3];
 
 /// The state machine of a Raft group.
 pub trait StateMachine: Sized + Send + 'static {
@@ -107,6 +121,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// with earlier times.
     fn is_complete(_state: &Self::State) -> bool {
         true
+    }
+
+    /// The milestone that the deletion of a key marks.
+    fn milestone(_deleted: &[u8]) -> Option<Milestone> {
+        None
     }
 
     /// The published state in a keyspace that is being opened.

@@ -226,6 +226,7 @@ fn open_named<M: StateMachine>(
     let shared =
         Arc::new(Shared::new(faults, commit, applied, state.term, membership.clone(), M::IS_WITNESS));
     shared.applied_time.raise(newest_time.to_u64());
+    shared.pass(crate::machine::Milestone::Relocation, context.options.clock.monotonic());
     shared.members_since.raise(context.options.clock.now().to_u64());
     shared.appended.store(last.get(), std::sync::atomic::Ordering::SeqCst);
     context.trace(name.replica, || Event::Opened { term: state.term, commit, applied, last });

@@ -12,6 +12,7 @@ mod wanted_views;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::{LogIndex, MonoTime, ReplicaId, Term, Timestamp};
@@ -25,6 +26,7 @@ use self::read_lease::HeldLease;
 pub use self::read_lease::{READ_LEASE_MAX, ReadLease};
 use self::wanted_views::WantedViews;
 use crate::load::ReplicaTimes;
+use crate::machine::{Milestone, Milestones};
 use crate::membership::Membership;
 use crate::retention::{KeptLog, LogAmount};
 use crate::vouch::EntryId;
@@ -83,6 +85,8 @@ pub(crate) struct Shared {
     pub(crate) applied: Mark,
     /// At least as late as the time of every entry that the store has. It is raised before the store gets an entry.
     pub(crate) applied_time: Mark,
+    /// Each [`Milestone`] in nanoseconds of the node's monotonic clock, plus one. It is raised before a view can show it.
+    milestones: [Mark; 3],
     /// No entry after this index has a time up to this one, or ever gets one.
     pub(crate) closed: Mutex<(Timestamp, LogIndex)>,
     /// The node's clock when the membership last changed here, or when the replica was opened.
@@ -182,6 +186,7 @@ impl Shared {
             on_two_copies: Mark::default(),
             applied: Mark::new(applied.get()),
             applied_time: Mark::default(),
+            milestones: Default::default(),
             closed: Mutex::new((Timestamp::default(), LogIndex(0))),
             members_since: Mark::default(),
             logged: Mark::default(),
@@ -220,6 +225,16 @@ impl Shared {
             leader_changes: Notify::new(),
             ended: Notify::new(),
         }
+    }
+
+    pub(crate) fn pass(&self, milestone: Milestone, now: MonoTime) {
+        self.milestones[milestone as usize].raise(nanos(now) + 1);
+    }
+
+    pub(crate) fn milestones(&self) -> Milestones {
+        self.milestones
+            .each_ref()
+            .map(|mark| Some(MonoTime(Duration::from_nanos(mark.get().checked_sub(1)?))))
     }
 
     /// The replica that leads, as far as this one knows.

@@ -22,7 +22,7 @@ pub use cluster::client_operations::{
 };
 pub use cluster::command::search_index::{SearchIndexChange, SearchIndexSelector};
 pub use cluster::command::{buckets, config_database};
-pub use cluster::context::{offload, read_time, transaction};
+pub use cluster::context::{offload, overlap, read_time, transaction};
 pub use cluster::cursor::CursorMetrics;
 pub use cluster::members::Members;
 pub use cluster::peer::{ClientRequest, SessionSelection};

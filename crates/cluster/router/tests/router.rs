@@ -80,7 +80,11 @@ mod shards;
 mod splits;
 #[path = "router/support.rs"]
 mod support;
+#[path = "router/ties.rs"]
+mod ties;
 #[path = "router/unique.rs"]
 mod unique;
 #[path = "router/views.rs"]
 mod views;
+#[path = "router/whole_reads.rs"]
+mod whole_reads;

@@ -11,6 +11,7 @@ use cluster::command::{
 };
 use cluster::context::connection;
 use cluster::context::offload::{self, Offload};
+use cluster::context::overlap::{Overlap, Shape};
 use cluster::context::read_time::{Cutoff, ReadAt};
 use cluster::large_documents::Work;
 use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
@@ -356,6 +357,7 @@ impl ShardService {
                 ..ReadPreference::default()
             },
             at,
+            overlap: request.wants_ages.map(|()| Arc::new(Overlap::new(now, Shape::Exchange))),
             connection: connection::of_node(from, request.connection),
             ..OperationContext::default()
         };
@@ -383,6 +385,7 @@ impl ShardService {
                     lock_wait_us: cx.offload.lock_wait_us(),
                     plans,
                     event_time,
+                    ages: cx.overlap.map(|overlap| overlap.ages(self.cluster.clock.monotonic())),
                 })
             }
             Err(error) => Err(match &replica {

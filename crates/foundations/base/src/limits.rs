@@ -66,7 +66,7 @@ pub const CURSORS_MAX: usize = 50_000;
 pub const CURSORS_PER_CONNECTION_MAX: usize = 1_000;
 /// Idle time after which a cursor is closed, in milliseconds.
 pub const CURSOR_IDLE_MS_MAX: u64 = 10 * 60 * 1000;
-/// Greatest age of a cursor's read view, in milliseconds. An older one is replaced by a new one.
+/// The age at which a cursor's read view gives way to an erasure or a full disk, and a join opens a new one, in milliseconds.
 pub const READ_VIEW_AGE_MS_MAX: u64 = 60 * 1000;
 /// How long a node keeps the states of a snapshot that nobody reads, in milliseconds. Later reads of it fail.
 pub const READ_TIME_IDLE_MS_MAX: u64 = 60 * 1000;

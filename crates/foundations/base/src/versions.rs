@@ -60,6 +60,12 @@ pub enum Feature {
     Lines,
     /// The search of a queue's worker returns several documents.
     Claims,
+    /// A read says how its ties are ordered.
+    TieOrder,
+    /// The cursor of a shard outlasts a snapshot that its client has not asked for.
+    HiddenSnapshots,
+    /// A placement key may name values that it spreads.
+    SpreadValues,
 }
 
 impl Feature {
@@ -83,7 +89,10 @@ impl Feature {
             | Feature::WritesOnCopies
             | Feature::Counters
             | Feature::Lines
-            | Feature::Claims => 30,
+            | Feature::Claims
+            | Feature::TieOrder
+            | Feature::HiddenSnapshots
+            | Feature::SpreadValues => 30,
         })
     }
 }

@@ -27,7 +27,7 @@ use crate::value::{DocBuf, DocRef, DocWriter, RawDoc, RawElement, Value};
 pub const SHARD_KEY_FIELDS_MAX: usize = 32;
 /// Most hashes that a filter yields. A filter with more is sent to every shard.
 const HASHES_MAX: usize = 10_000;
-/// As a list of names, a placement key begins with this and its generation. No field of a key begins with a dollar sign.
+/// As a list of names, a placement key begins with this, its generation, and the hashes that it spreads, each after a colon. No field of a key begins with a dollar sign.
 const PLACEMENT_MARK: &str = "$placement";
 
 /// The fields that determine the shard, in order.
@@ -37,6 +37,8 @@ pub struct ShardKey {
     paths: Vec<Path>,
     /// Only of a placement key. It rises whenever all documents are placed anew.
     generation: Option<Epoch>,
+    /// The sorted hashes of values that have too many documents for one shard. Like null, these values name no shard.
+    spread: Vec<u64>,
 }
 
 impl ShardKey {
@@ -44,7 +46,7 @@ impl ShardKey {
     pub fn new<'a>(paths: impl IntoIterator<Item = &'a str>) -> ShardKey {
         let paths: Vec<Path> = paths.into_iter().map(Path::parse).collect();
         assert!(!paths.is_empty(), "a shard key has a field");
-        ShardKey { paths, generation: None }
+        ShardKey { paths, generation: None, spread: Vec::new() }
     }
 
     /// The placement key on a dotted path.
@@ -52,10 +54,32 @@ impl ShardKey {
         ShardKey { generation: Some(generation), ..ShardKey::new([path]) }
     }
 
+    /// The same placement key, which places the documents of the values with these hashes by `_id`.
+    #[must_use]
+    pub fn spreading(self, hashes: impl IntoIterator<Item = u64>) -> ShardKey {
+        let mut spread = Vec::from_iter(hashes.into_iter().filter(|_| self.generation.is_some()));
+        spread.sort_unstable();
+        ShardKey { spread, ..self }
+    }
+
+    /// Those hashes.
+    pub fn spread(&self) -> &[u64] {
+        &self.spread
+    }
+
+    /// The same key in another generation, if it is a placement key.
+    #[must_use]
+    pub fn renewed(self, generation: Epoch) -> ShardKey {
+        ShardKey { generation: self.generation.and(Some(generation)), ..self }
+    }
+
     /// The key with this list of names, which [`Vec::from`] has made.
     pub fn of_names(names: &[String]) -> ShardKey {
         match ShardKey::placement_in(names) {
-            Some((path, generation)) => ShardKey::placing_by(path, generation),
+            Some((path, generation)) => {
+                let spread = names.iter().take(1).flat_map(|mark| mark.split(':').skip(1));
+                ShardKey::placing_by(path, generation).spreading(spread.filter_map(|hash| hash.parse().ok()))
+            }
             None => ShardKey::new(names.iter().map(String::as_str)),
         }
     }
@@ -64,7 +88,9 @@ impl ShardKey {
     #[inline]
     pub fn placement_in(names: &[String]) -> Option<(&str, Epoch)> {
         let [mark, path] = names else { return None };
-        Some((path, Epoch(mark.strip_prefix(PLACEMENT_MARK)?.parse().ok()?)))
+        let numbers = mark.strip_prefix(PLACEMENT_MARK)?;
+        let digits = numbers.bytes().take_while(u8::is_ascii_digit).count();
+        Some((path, Epoch(numbers.get(..digits)?.parse().ok()?)))
     }
 
     /// `None` unless it is a placement key.
@@ -94,11 +120,12 @@ impl ShardKey {
     }
 
     /// The key hash of a document. Fails with `ShardKeyNotFound` (61) when the value of a field, or a value above it,
-    /// is an array. A placement key takes `_id` then, and for null.
+    /// is an array. A placement key takes `_id` then, for null, and for a value that it spreads.
     pub fn hash(&self, document: DocRef<'_>) -> Result<u64> {
         if self.generation.is_some() {
-            let value = self.paths.first().and_then(|path| value_at(document, path.parts())).filter(places);
-            return Ok(hash_of(&value.or_else(|| document.get("_id")).unwrap_or(Value::Null)));
+            let value = self.paths.first().and_then(|path| value_at(document, path.parts()));
+            let by_id = || hash_of(&document.get("_id").unwrap_or(Value::Null));
+            return Ok(value.and_then(|value| self.home_of(&value)).unwrap_or_else(by_id));
         }
         let mut encoded = Vec::with_capacity(32);
         for path in &self.paths {
@@ -108,18 +135,32 @@ impl ShardKey {
         Ok(key::hash(&encoded))
     }
 
+    /// The hash of a value of a placement key, if it names a shard.
+    fn home_of(&self, value: &Value<'_>) -> Option<u64> {
+        places(value).then(|| hash_of(value)).filter(|hash| !self.spread.contains(hash))
+    }
+
     /// Visits the hashes of all values by which a filter can find a document under a placement key. They may repeat.
     pub fn visit_placed(&self, document: DocRef<'_>, visit: &mut dyn FnMut(u64)) {
         let Some(path) = self.generation.and(self.paths.first()) else { return };
         let _ = walk(document, path.parts(), Leaf::Traverse, None, &mut |value, _| {
-            value.filter(places).inspect(|value| visit(hash_of(value)));
+            value.and_then(|value| self.home_of(&value)).inspect(|hash| visit(*hash));
             ControlFlow::Continue(())
         });
     }
 
     /// Under a placement key: hashes of which [`ShardKey::visit_placed`] has one for each document that matches a filter.
     pub fn placed_hashes(&self, filter: &Filter) -> Option<Vec<u64>> {
-        self.generation.and_then(|_| self.named_hashes(filter))
+        self.generation.and_then(|_| self.named_hashes(filter)).filter(|hashes| !self.spreads_any(hashes))
+    }
+
+    /// Whether a filter has no such hashes only because it names a value that is spread.
+    pub fn names_spread_value(&self, filter: &Filter) -> bool {
+        !self.spread.is_empty() && self.named_hashes(filter).is_some_and(|hashes| self.spreads_any(&hashes))
+    }
+
+    fn spreads_any(&self, hashes: &[u64]) -> bool {
+        self.spread.iter().any(|hash| hashes.binary_search(hash).is_ok())
     }
 
     /// The `documentKey` of a change event: the fields of the key that a document has, and its `_id`.
@@ -254,7 +295,8 @@ impl From<Vec<String>> for ShardKey {
 
 impl From<ShardKey> for Vec<String> {
     fn from(key: ShardKey) -> Vec<String> {
-        let mark = key.generation.map(|generation| format!("{PLACEMENT_MARK}{}", generation.get()));
+        let first = key.generation.map(|generation| format!("{PLACEMENT_MARK}{}", generation.get()));
+        let mark = first.map(|first| key.spread.iter().fold(first, |mark, hash| format!("{mark}:{hash}")));
         mark.into_iter().chain(key.paths.iter().map(Path::to_string)).collect()
     }
 }

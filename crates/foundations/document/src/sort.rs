@@ -52,6 +52,15 @@ impl SortDirection {
             SortDirection::Descending => -1,
         }
     }
+
+    /// The other one.
+    #[must_use]
+    pub fn reversed(self) -> SortDirection {
+        match self {
+            SortDirection::Ascending => SortDirection::Descending,
+            SortDirection::Descending => SortDirection::Ascending,
+        }
+    }
 }
 
 /// The fields to sort by, the most significant first. Without fields there is no order.

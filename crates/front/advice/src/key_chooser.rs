@@ -15,7 +15,7 @@ use monitoring::Monitor;
 use monitoring::profiler::shape_statistics::Workload;
 use router::{KeyRequest, OperationContext};
 
-use crate::keys::cost::{Forecast, misfit};
+use crate::keys::cost::{Fit, Forecast, fit};
 use crate::keys::pattern::AccessPattern;
 use crate::keys::sample::{sample, sample_ends};
 use crate::keys::skew::Skew;
@@ -50,8 +50,8 @@ struct Watched {
     due: MonoTime,
 }
 
-/// A choice, with its reason.
-type Verdict = Option<(Option<String>, String)>;
+/// A choice of a path and of the values to spread, or else of `_id`, with its reason.
+type Verdict = Option<(Option<(String, Vec<u64>)>, String)>;
 
 /// The control loop for placement keys, with the monitor that has the workload.
 pub struct KeyChooser<'m>(pub &'m Monitor);
@@ -88,11 +88,11 @@ impl KeyChooser<'_> {
             Layout { shards: question.shards.into(), nodes: question.nodes.into(), ..Layout::of(record) };
         let (recent, _) = self.0.workload(cx, Some(&record.namespace), QUESTION_S).await?;
         let Some(best) = Forecast::best(&layout, &patterns_of(&recent, &layout)) else { return Ok(None) };
-        let misfit = self.sampled_misfit(cx, record, &layout, &best.path).await?;
-        if let Some(reason) = &misfit {
-            tracing::info!("{} is not placed by {}: {reason}", record.namespace, best.path);
-        }
-        Ok(misfit.is_none().then(|| best.advice()))
+        let fit = self.sampled_fit(cx, (record, &layout), &best.path, None).await?;
+        let fit = fit.inspect_err(|reason| {
+            tracing::info!("{} is not placed by {}: {reason}", record.namespace, best.path)
+        });
+        Ok(fit.ok().map(|spread| best.advice(spread)))
     }
 
     async fn judge_keys(&self, watched: &mut BTreeMap<CollectionId, Watched>) -> Result<()> {
@@ -127,10 +127,12 @@ impl KeyChooser<'_> {
             let verdict = judged
                 .inspect_err(|error| tracing::debug!(%error, "a placement key could not be judged"))
                 .unwrap_or_default();
-            if let Some((path, reason)) = verdict {
+            if let Some((key, reason)) = verdict {
+                let (path, spread) = key.unzip();
                 let request = KeyRequest {
                     namespace: record.namespace.clone(),
                     path,
+                    spread: spread.unwrap_or_default(),
                     reason,
                     is_pinned: false,
                     judged: Some(own.choice),
@@ -157,7 +159,7 @@ impl KeyChooser<'_> {
             }
             Some(path) => {
                 own.due = now + TRIAL;
-                return Ok(self.judge_key(cx, record, layout, path).await?.map(|reason| (None, reason)));
+                return self.judge_key(cx, record, layout, path).await;
             }
             None => {}
         }
@@ -189,12 +191,14 @@ impl KeyChooser<'_> {
         if documents < DOCUMENTS_MIN || !self.earns(cx, record, layout, &forecast, documents).await? {
             return Ok(None);
         }
-        if let Some(reason) = self.sampled_misfit(cx, record, layout, path).await? {
-            tracing::info!("{} is not placed by {path}: {reason}", record.namespace);
-            *due = self.0.clock.monotonic() + BACKOFF_MIN;
-            return Ok(None);
-        }
-        Ok(Some((Some(path.to_owned()), forecast.gain())))
+        Ok(match self.sampled_fit(cx, (record, layout), path, None).await? {
+            Ok(spread) => Some((Some((path.to_owned(), spread)), forecast.gain())),
+            Err(reason) => {
+                tracing::info!("{} is not placed by {path}: {reason}", record.namespace);
+                *due = self.0.clock.monotonic() + BACKOFF_MIN;
+                None
+            }
+        })
     }
 
     /// Whether the key should save a request for each document, judged by the long period or by all that nodes remember.
@@ -214,56 +218,85 @@ impl KeyChooser<'_> {
             >= documents as f64)
     }
 
-    /// Why a collection must give up its key.
+    /// Whether a collection must give up its key, or spread further values of it.
     async fn judge_key(
         &self,
         cx: &OperationContext,
         record: &CollectionRecord,
         layout: &Layout,
         path: &str,
-    ) -> Result<Option<String>> {
+    ) -> Result<Verdict> {
+        let give_up = |reason| Ok(Some((None, reason)));
         if record.pending_key().is_some() {
             return Ok(record
                 .has_failed_since_choice()
-                .then(|| format!("{path} could not be given up before")));
+                .then(|| (None, format!("{path} could not be given up before"))));
         }
-        if record.shard_map.shards.iter().any(|shard| record.shard_map.is_narrow(shard)) {
-            return Ok(Some(format!("one value of {path} has outgrown its shard")));
-        }
+        let is_outgrown = record.shard_map.shards.iter().any(|shard| record.shard_map.is_narrow(shard));
         let (long, _) = self.0.workload(cx, Some(&record.namespace), LONG_S).await?;
         let patterns = patterns_of(&long, layout);
-        match Forecast::of(layout, &patterns, path).loss() {
-            None if patterns.iter().any(|pattern| !pattern.is_read) => {
-                self.sampled_misfit(cx, record, layout, path).await
+        if let Some(loss) = Forecast::of(layout, &patterns, path).loss() {
+            return give_up(loss);
+        }
+        if !is_outgrown && patterns.iter().all(|pattern| pattern.is_read) {
+            return Ok(None);
+        }
+        let key = ShardKey::of_names(&record.shard_key);
+        match self
+            .sampled_fit(cx, (record, layout), path, Some(key.spread()).filter(|_| !is_outgrown))
+            .await?
+        {
+            // A copy that has failed is not tried again and again.
+            Ok(spread)
+                if spread.iter().any(|hash| !key.spread().contains(hash))
+                    && !record.has_failed_since_choice() =>
+            {
+                let reason =
+                    "its most common values are spread, because they have become too large for one shard";
+                Ok(Some((Some((path.to_owned(), spread)), reason.to_owned())))
             }
-            loss => Ok(loss),
+            Ok(_) if is_outgrown => give_up(format!("one value of {path} has outgrown its shard")),
+            Ok(_) => Ok(None),
+            Err(reason) => give_up(reason),
         }
     }
 
     /// Of a large collection, the first and the last documents are looked at first. Neighbours are more alike than random documents, so only a
-    /// random sample can rule a key out.
-    async fn sampled_misfit(
-        &self,
-        cx: &OperationContext,
-        record: &CollectionRecord,
-        layout: &Layout,
-        path: &str,
-    ) -> Result<Option<String>> {
-        let is_large =
-            self.0.backend.collection_stats(cx, record.namespace.clone()).await?.documents > SCANNED_MAX;
-        if is_large && self.misfit_in(cx, (record, layout), path, true).await?.is_none() {
-            return Ok(None);
-        }
-        self.misfit_in(cx, (record, layout), path, false).await
-    }
-
-    async fn misfit_in(
+    /// random sample can rule a key out, or name a large value.
+    async fn sampled_fit(
         &self,
         cx: &OperationContext,
         (record, layout): (&CollectionRecord, &Layout),
         path: &str,
+        in_use: Option<&[u64]>,
+    ) -> Result<Fit> {
+        let unchanged: Fit = Ok(in_use.unwrap_or_default().to_vec());
+        let is_large =
+            self.0.backend.collection_stats(cx, record.namespace.clone()).await?.documents > SCANNED_MAX;
+        // A value that has outgrown its shard need not be at the ends.
+        let is_outgrown = record.placement_key().is_some() && in_use.is_none();
+        for only_ends in [true, false].into_iter().skip(usize::from(!is_large || is_outgrown)) {
+            let (skew, sampled) = self.sampled_skew(cx, record, path, only_ends).await?;
+            match fit(layout, path, (&skew, sampled), in_use) {
+                fit if fit == unchanged || sampled < DOCUMENTS_MIN => break,
+                _ if only_ends => {}
+                Ok(_) if !self.0.backend.key_candidates().may_spread => {
+                    return Ok(Err(format!("one value of {path} is too common for one shard")));
+                }
+                fit => return Ok(fit),
+            }
+        }
+        Ok(unchanged)
+    }
+
+    /// The values of a path in a sample, and the size of the sample.
+    async fn sampled_skew(
+        &self,
+        cx: &OperationContext,
+        record: &CollectionRecord,
+        path: &str,
         only_ends: bool,
-    ) -> Result<Option<String>> {
+    ) -> Result<(Skew, u64)> {
         let (key, mut skew, mut sampled) = (ShardKey::new([path]), Skew::default(), 0);
         let wanted = (record.namespace.clone(), doc! { path.split('.').next().unwrap_or(path): 1 });
         let observe = &mut |document: DocRef<'_>| {
@@ -274,8 +307,7 @@ impl KeyChooser<'_> {
             true => sample_ends(self.0.backend.as_ref(), cx, wanted, observe).await?,
             false => sample(self.0.backend.as_ref(), cx, wanted, observe).await?,
         }
-        Ok(misfit(layout, path, (&skew, sampled), record.placement_key().is_some())
-            .filter(|_| sampled >= DOCUMENTS_MIN))
+        Ok((skew, sampled))
     }
 }
 

@@ -29,7 +29,7 @@ const PAUSE_FACTOR: u32 = 20;
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// The least pause after the Raft log has replaced its files.
 const PAUSE_AFTER_PASS: Duration = Duration::from_secs(4);
-/// Longer than an idle cursor keeps its read view.
+/// Longer than most reads take.
 const WARN_AFTER: Duration = Duration::from_secs(120);
 /// An erasure that may wait copies at most so many bytes of kept entries, because writers wait meanwhile.
 const KEPT_BYTES_MAX: u64 = 4 << 20;

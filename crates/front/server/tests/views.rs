@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use crate::support::{ask, options, parts};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_cursor_that_pins_too_much_continues_on_a_newer_view() {
+async fn an_idle_cursor_that_pins_too_much_keeps_its_view() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let options = Options { request_memory: Some(16 << 20), ..options(directory.path()) };
     let server = Server::start(options.resolve().expect("valid options")).await.expect("starts");
@@ -26,15 +26,17 @@ async fn an_idle_cursor_that_pins_too_much_continues_on_a_newer_view() {
     )
     .await;
     ask(client, "t", doc! { "compact": "c" }).await;
-    for id in 1.. {
-        let reply = ask(client, "t", doc! { "getMore": cursor, "collection": "c", "batchSize": 1 }).await;
-        let batch =
-            parts(reply.get_document("cursor").expect("the view is replaced before the end"), "nextBatch");
-        assert_eq!(batch[0].get_i32("_id").ok(), Some(id));
-        if batch[0].contains_key("new") {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    for ids in [1..100, 100..200, 200..300, 300..400] {
+        // The node looks at what is pinned four times a second.
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        let reply =
+            ask(client, "t", doc! { "getMore": cursor, "collection": "c", "batchSize": ids.end - ids.start })
+                .await;
+        let batch = parts(reply.get_document("cursor").expect("continues"), "nextBatch");
+        assert_eq!(
+            Vec::from_iter(batch.iter().map(ToString::to_string)),
+            Vec::from_iter(ids.map(|id: i32| doc! { "_id": id }.to_string()))
+        );
     }
     server.stop().await.expect("stops");
 }

@@ -159,6 +159,8 @@ pub enum Action {
         split: LoadSplit,
         /// The path of the placement key that it gets in the same copy, and the reason for that.
         key: Option<(String, String)>,
+        /// The hashes of the values that this key spreads.
+        spread: Vec<u64>,
     },
     /// Replace all shards of a collection with a placement key by fewer.
     MergeAll {
@@ -194,8 +196,13 @@ impl Action {
             Action::CancelMove { shard, replica } => {
                 Some(Command::CancelMove { shard, replica, cancels_seen: catalog.cancels(shard) })
             }
-            Action::SplitForLoad { collection, ref split, ref key } => {
-                Some(Command::SplitForLoad { collection, split: split.clone(), key: key.clone() })
+            Action::SplitForLoad { collection, ref split, ref key, ref spread } => {
+                Some(Command::SplitForLoad {
+                    collection,
+                    split: split.clone(),
+                    key: key.clone(),
+                    spread: spread.iter().map(|hash| hash.cast_signed()).collect(),
+                })
             }
             Action::TransferPrimary { .. }
             | Action::Split { .. }

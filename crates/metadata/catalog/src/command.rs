@@ -193,6 +193,9 @@ pub enum Command {
         /// The path of a placement key that the same copy applies, and the reason for that.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<(String, String)>,
+        /// The hashes of the values that this key spreads. BSON has only signed numbers.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        spread: Vec<i64>,
     },
     /// Chooses a placement key or `_id`, which a reshard must then apply. Fails with `IllegalOperation` (20) if the collection can have
     /// none, and with `WriteConflict` unless the choice has the next number.

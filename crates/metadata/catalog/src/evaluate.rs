@@ -145,9 +145,14 @@ impl Catalog {
             Command::BeginReshard { collection, reshards_seen, plan } => {
                 reshard::begin_reshard(self, &mut batch, *collection, *reshards_seen, plan, occasion)?
             }
-            Command::SplitForLoad { collection, split, key } => {
-                load_split::split_for_load(self, &mut batch, *collection, split, key.as_ref(), occasion)?
-            }
+            Command::SplitForLoad { collection, split, key, spread } => load_split::split_for_load(
+                self,
+                &mut batch,
+                *collection,
+                split,
+                (key.as_ref(), spread),
+                occasion,
+            )?,
             Command::ChooseKey { collection, choice, key_seen } => {
                 placement_key::choose_key(self, &mut batch, *collection, choice, key_seen.as_deref())?
             }

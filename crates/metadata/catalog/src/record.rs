@@ -37,7 +37,7 @@ pub use self::log::{CollectionLog, LogSwitch};
 pub(crate) use self::placement::Copyset;
 pub use self::placement::{ReplicaPlacement, ShardPlacement};
 pub use self::placement_key::KeyChoice;
-pub(crate) use self::placement_key::key_names;
+pub(crate) use self::placement_key::renewed_key;
 pub use self::protection::{Protection, ProtectionSet, Protections};
 pub use self::reshard::{Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use self::slowness::{SlowCause, Slowness};

@@ -28,6 +28,7 @@ pub mod union;
 pub mod demand;
 pub mod position;
 mod scope;
+pub mod ties;
 pub mod read;
 pub mod shape;
 pub mod write;

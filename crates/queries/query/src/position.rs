@@ -87,8 +87,7 @@ pub(crate) struct Mark {
     pub(crate) key: Bytes,
 }
 
-/// The rank of a sorted document. Documents with equal sort keys are in the order of their own keys, on every replica
-/// and under every plan.
+/// The rank of a sorted document. Its sort key includes what orders ties (`ties`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) sort_key: Bytes,

@@ -10,15 +10,16 @@ use std::sync::Arc;
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 use bytes::Bytes;
-use catalog::IndexSpec;
+use catalog::{CollectionRecord, IndexSpec, KeyKind};
 use document::filter::Filter;
 use document::metadata::MetadataField;
 use document::number::Number;
+use document::path::Path;
 use document::pipeline::{NeededFields, fields_of_read};
 use document::projection::Projection;
 use document::script::Scripts;
 use document::sort::SortSpec;
-use document::{Collation, DocBuf, DocRef, EvalContext, Value, Variables};
+use document::{Collation, DocBuf, DocRef, EvalContext, ShardKey, Value, Variables};
 use minicbor::data::Type;
 use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode, Encoder};
@@ -27,6 +28,7 @@ use storage::Direction;
 use crate::demand::Demand;
 use crate::position::Position;
 use crate::scope::HashScope;
+use crate::ties::{SortedRead, TieSpec, Ties};
 
 /// A read as a client wrote it. The default reads all documents of a collection.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -81,6 +83,9 @@ pub struct ReadSpec {
     /// after this many rows. A node may ignore it.
     #[n(23)]
     pub explained: Option<u64>,
+    /// The order of documents with equal sort keys. `None` leaves it to the plan.
+    #[n(24)]
+    pub ties: Option<TieSpec>,
 }
 
 /// `min` and `max` of a find: a range of keys of the hinted index. The default is the whole index.
@@ -113,6 +118,8 @@ pub struct ReadRequest {
     pub filter: Arc<Filter>,
     /// The order of the documents; `None` for any.
     pub sort: Option<Arc<SortSpec>>,
+    /// The order of documents with equal sort keys. `None` leaves it to the plan.
+    pub ties: Option<Ties>,
     /// How many documents are skipped first.
     pub skip: u64,
     /// How many documents are returned at most.
@@ -157,6 +164,17 @@ impl ReadSpec {
         }
     }
 
+    /// Gives the ties of its sort an order. It must have its collation by now.
+    pub fn order_ties(&mut self, record: &CollectionRecord) {
+        let Some(sort) = self.sort.as_ref().map(DocBuf::as_doc) else { return };
+        let (filter, collation) = (
+            self.filter.as_ref().map(DocBuf::as_doc),
+            self.collation.as_ref().unwrap_or(Collation::simple()),
+        );
+        let grouped = self.demand.as_ref().and_then(Demand::path);
+        self.ties = SortedRead { sort, filter, collation, grouped }.ties(record);
+    }
+
     /// The values of `let`, parsed, and the collation.
     pub fn parse_variables(&self) -> Variables {
         if self.variables.is_none() && self.collation.is_none() {
@@ -199,6 +217,7 @@ impl ReadSpec {
         let index_range = self.index_range.clone();
         let (allowed_indexes, projection) = (self.allowed_indexes.clone(), self.projection.clone());
         Ok(ReadRequest {
+            ties: self.ties.as_ref().filter(|_| sort.is_some()).map(TieSpec::parse).transpose()?,
             sort,
             skip,
             limit,
@@ -252,11 +271,25 @@ impl ReadRequest {
         sort.key_with(document, metadata.as_deref(), self.collation())
     }
 
+    /// See [`Ties::extend_key`].
+    #[inline]
+    pub(crate) fn extend_for_ties(&self, sort_key: &mut Vec<u8>, document: DocRef<'_>, document_key: &[u8]) {
+        self.ties
+            .iter()
+            .for_each(|ties| ties.extend_key(sort_key, (document, document_key), self.collation()));
+    }
+
+    /// The further paths that order its ties.
+    pub(crate) fn tie_paths(&self) -> impl Iterator<Item = &Path> {
+        self.ties.iter().flat_map(|ties| &ties.further.keys).map(|(path, _)| path)
+    }
+
     /// All documents that match a filter.
     pub fn new(filter: Arc<Filter>, context: EvalContext) -> ReadRequest {
         ReadRequest {
             filter,
             sort: None,
+            ties: None,
             skip: 0,
             limit: None,
             hint: None,
@@ -277,8 +310,12 @@ impl ReadRequest {
     pub fn need_only(&mut self, projection: Option<&Projection>, later: NeededFields) {
         // The key of an index is computed from all of its fields.
         let reads_index_key = projection.is_some_and(|parsed| self.projects(parsed, MetadataField::IndexKey));
-        self.fields = fields_of_read((&self.filter, self.sort.as_deref()), projection, later)
+        let mut fields = fields_of_read((&self.filter, self.sort.as_deref()), projection, later)
             .filter(|_| !reads_index_key);
+        if let Some(fields) = &mut fields {
+            fields.extend(self.tie_paths().map(|path| path.first().to_owned()));
+        }
+        self.fields = fields;
     }
 
     /// Whether its projection, which the caller has parsed, reads this metadata.
@@ -316,6 +353,19 @@ impl Hint {
             Hint::Key(_) => self.is_key(&spec.key_document()),
             Hint::Natural(_) => false,
         }
+    }
+
+    /// Whether this is the implicit index of a shard key, and the hint names the index that MongoDB makes in its place.
+    pub(crate) fn names_shard_key(&self, spec: &IndexSpec, key: &ShardKey) -> bool {
+        let is_of_key =
+            spec.key.first().zip(key.paths().first()).is_some_and(|((path, _), first)| first.is(path));
+        // At most one field is hashed.
+        let is_named = |hashed: usize| {
+            let kind = |field| if field == hashed { KeyKind::Hashed } else { KeyKind::Ascending };
+            let fields = spec.key.iter().enumerate().map(|(field, (path, _))| (path.clone(), kind(field)));
+            self.names(&IndexSpec::new(fields, false).with_id(spec.id))
+        };
+        spec.options.is_implicit && is_of_key && !key.acts_as_id() && (0..=spec.key.len()).any(is_named)
     }
 
     /// Whether it is this key pattern. Of a number, only the sign counts.

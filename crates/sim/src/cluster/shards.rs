@@ -185,7 +185,14 @@ async fn run_command(
                     router
                         .choose_key(
                             &cx,
-                            KeyRequest { namespace, path, reason, is_pinned: true, judged: None },
+                            KeyRequest {
+                                namespace,
+                                path,
+                                spread: Vec::new(),
+                                reason,
+                                is_pinned: true,
+                                judged: None,
+                            },
                         )
                         .await
                 }

@@ -3,6 +3,7 @@
 
 pub mod connection;
 pub mod offload;
+pub mod overlap;
 pub mod plan_statistics;
 pub mod read_time;
 pub mod step_statistics;
@@ -108,6 +109,8 @@ pub struct OperationContext {
     pub reads: ReadPreference,
     /// At which time it sees the data, if it is a read.
     pub at: ReadAt,
+    /// Learns of its views, if they must show each transaction whole or not at all.
+    pub overlap: Option<Arc<overlap::Overlap>>,
     /// The client's connection. Its number of open cursors is limited.
     pub connection: u64,
     /// Whether the cursor that it opens lives as long as its session (`noCursorTimeout`).

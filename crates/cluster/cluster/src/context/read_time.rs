@@ -71,9 +71,14 @@ impl ReadAt {
         }
     }
 
-    /// The time that replies show: that of a snapshot, but not of a transaction.
+    /// The time, unless the client has not asked for one.
+    pub fn requested_time(&self) -> Option<Timestamp> {
+        self.chosen().filter(|chosen| chosen.hidden.is_none()).map(|chosen| chosen.time)
+    }
+
+    /// The time that replies show: that of a client's snapshot, but not of a transaction.
     pub fn shown_time(&self) -> Option<Timestamp> {
-        self.chosen().filter(|chosen| chosen.writes.is_none()).map(|chosen| chosen.time)
+        self.requested_time().filter(|_| self.writes().is_none())
     }
 
     /// The time, if one was chosen.
@@ -107,6 +112,9 @@ pub struct ReadTime {
     /// they may have replicas that the router does not know of.
     #[n(3)]
     pub confirmed: Option<Vec<NodeId>>,
+    /// `Some` if the client has not asked for a snapshot. A cursor then keeps its view without the time.
+    #[n(4)]
+    pub hidden: Option<()>,
     /// Which collections it can read without the catalog's leader.
     #[cbor(skip)]
     pub names: Names,
@@ -151,6 +159,7 @@ impl ReadTime {
             silent,
             promised: None,
             confirmed: None,
+            hidden: None,
             names: Names::AtTheTime,
             late: None,
             catalog: OnceCell::new(),

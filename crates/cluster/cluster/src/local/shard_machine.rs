@@ -7,8 +7,8 @@
 use base::{CollectionId, Epoch, Timestamp};
 use bytes::Bytes;
 use query::encoding::{
-    STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX, TAG_PREPARED, TAG_RETRY, TAG_SOURCE,
-    TAG_STAGED, VACATED_TAGS, check_value, document_range,
+    COMMIT_MARK, MOVE_MARK, SPANNING_COMMIT_MARK, STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX,
+    TAG_PREPARED, TAG_RETRY, TAG_SOURCE, TAG_STAGED, VACATED_TAGS, check_value, document_range,
 };
 use query::evaluate::{EvaluationBug, Evaluator, ProbeReply, Reader, ShardCommand, ShardReply, WriteContext};
 use query::staged::Area;
@@ -16,7 +16,7 @@ use query::state::ShardState;
 use replica::bugs::Bug;
 use replica::entry::DeltaRole;
 use replica::overlay::OverlayReader;
-use replica::{CatalogMachine, EvaluateContext, HostOf, ReplicaHandle, StateMachine};
+use replica::{CatalogMachine, EvaluateContext, HostOf, Milestone, ReplicaHandle, StateMachine};
 use storage::{Direction, KeyRange, KvBatch, View};
 
 /// All replicas of a node.
@@ -118,6 +118,15 @@ impl StateMachine for ShardMachine {
     /// Documents and retry records that a shard copies from its sources keep their original times, which are older.
     fn is_complete(state: &ShardState) -> bool {
         state.receiving.is_empty()
+    }
+
+    fn milestone(deleted: &[u8]) -> Option<Milestone> {
+        match deleted {
+            MOVE_MARK => Some(Milestone::Relocation),
+            COMMIT_MARK => Some(Milestone::Commit),
+            SPANNING_COMMIT_MARK => Some(Milestone::SpanningCommit),
+            _ => None,
+        }
     }
 
     fn load_state(view: &dyn View) -> storage::Result<ShardState> {

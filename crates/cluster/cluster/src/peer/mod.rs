@@ -266,6 +266,9 @@ pub struct RemoteOperation {
     /// `Some` if the sender takes a reply with a vouch for its own replica.
     #[n(15)]
     pub takes_vouch: Option<()>,
+    /// `Some` if the reply must have [`Executed::ages`].
+    #[n(16)]
+    pub wants_ages: Option<()>,
 }
 
 /// What a router says of one of its transactions.
@@ -423,6 +426,16 @@ impl Operation {
         }
     }
 
+    /// The reads that find the documents of a write.
+    pub fn targets_mut(&mut self) -> impl Iterator<Item = &mut ReadSpec> {
+        let statements: &mut [WriteStatement] = match self {
+            Operation::Write(command) => &mut command.statements,
+            Operation::FindAndModify(command) => std::slice::from_mut(&mut command.statement),
+            _ => &mut [],
+        };
+        statements.iter_mut().filter_map(WriteStatement::target_mut)
+    }
+
     /// Whether the shards of a dropped collection still execute it, until their logs are archived.
     pub fn outlives_drop(&self) -> bool {
         use TransactionStep::{Decide, Resolve};
@@ -557,6 +570,9 @@ pub struct Executed {
     /// In a transaction: the last entry that the replica had applied, for the sender's copy.
     #[n(6)]
     pub committed: Option<replica::EntryId>,
+    /// How long ago the replicas of its views have applied transactions.
+    #[n(7)]
+    pub ages: Option<crate::context::overlap::Ages>,
 }
 
 /// The reply to an [`Operation`].

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, Epoch, Error, Namespace, Result};
 use bson::doc;
 use catalog::{Catalog, CollectionRecord, Command, IndexState, KeyChoice, ReshardPlan};
@@ -19,6 +20,8 @@ pub struct KeyRequest {
     pub namespace: Namespace,
     /// The path of the key. `None` for `_id`. A request that is neither pinned nor judged keeps the present key instead.
     pub path: Option<String>,
+    /// The hashes of the values that are too large for one shard. An administrator who names none keeps those of the present key.
+    pub spread: Vec<u64>,
     /// Why, as a clause.
     pub reason: String,
     /// Whether it holds until an administrator makes another.
@@ -34,6 +37,8 @@ pub struct KeyCandidates {
     pub records: Vec<Arc<CollectionRecord>>,
     /// The number of replicas of a shard.
     pub replicas: usize,
+    /// Whether all nodes know keys that spread values.
+    pub may_spread: bool,
 }
 
 impl Resharding {
@@ -48,12 +53,13 @@ impl Resharding {
             return KeyCandidates::default();
         }
         let records = catalog.active().filter(|record| is_open(record)).cloned().collect();
-        KeyCandidates { records, replicas: catalog.cluster().replication_factor as usize }
+        let may_spread = self.cluster.catalog.has(Feature::SpreadValues);
+        KeyCandidates { records, replicas: catalog.cluster().replication_factor as usize, may_spread }
     }
 
     /// Records a choice. If it is pinned, the collection has that key on return. Fails with `IllegalOperation` (20) if it can have none.
     pub async fn choose_key(&self, cx: &OperationContext, request: KeyRequest) -> Result<()> {
-        let KeyRequest { namespace, path, reason, is_pinned, judged } = request;
+        let KeyRequest { namespace, path, spread, reason, is_pinned, judged } = request;
         let mut path = path.filter(|path| path != "_id");
         path.iter().try_for_each(|path| key_fields(&doc! { path: 1 }).map(drop))?;
 
@@ -71,11 +77,15 @@ impl Resharding {
             if !is_pinned && judged.is_none() {
                 path = record.placement_key().map(str::to_owned);
             }
+            let key = match path.as_deref() {
+                same @ Some(_) if same == record.placement_key() && judged.is_none() && spread.is_empty() => {
+                    ShardKey::of_names(&record.shard_key)
+                }
+                Some(path) => ShardKey::placing_by(path, Epoch(0)).spreading(spread.clone()),
+                None => ShardKey::on_id(),
+            };
             let choice = KeyChoice {
-                key: path
-                    .as_deref()
-                    .map_or_else(ShardKey::on_id, |path| ShardKey::placing_by(path, Epoch(0)))
-                    .into(),
+                key: key.into(),
                 reason: reason.clone(),
                 at_ms: self.cluster.clock.now().millis(),
                 number: last.saturating_add(1),

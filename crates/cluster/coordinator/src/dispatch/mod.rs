@@ -10,11 +10,14 @@ mod guesses;
 mod lookup;
 pub(crate) mod observed;
 mod topology;
+pub(crate) mod whole;
 
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, Error, Namespace, NodeId, Result};
 use catalog::{Catalog, CollectionRecord, ShardPlacement};
+use cluster::command::ReadSpec;
 use cluster::command::buckets::check_not_buckets;
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Intent, Operation, OperationReply};
@@ -41,6 +44,7 @@ pub struct Dispatcher {
     /// The complete tables of the key directory that have answered, by their directory shards and indexes.
     tables: Observed<(base::ShardId, base::IndexId), base::RequestId>,
     guesses: Guesses,
+    scores: whole::Scores,
 }
 
 /// A route that is ready to be sent.
@@ -70,6 +74,7 @@ impl Dispatcher {
             read_times: Arc::clone(read_times),
             tables: Observed::default(),
             guesses: Guesses::default(),
+            scores: whole::Scores::default(),
         }
     }
 
@@ -107,6 +112,20 @@ impl Dispatcher {
         self.client.forget_dropped();
     }
 
+    /// Gives the ties of sorted reads an order, which all shards follow.
+    #[inline]
+    pub(crate) fn order_ties<'r>(
+        &self,
+        reads: impl IntoIterator<Item = &'r mut ReadSpec>,
+        record: &CollectionRecord,
+    ) {
+        for read in reads {
+            if read.sort.is_some() && self.cluster().catalog.version().has(Feature::TieOrder) {
+                read.order_ties(record);
+            }
+        }
+    }
+
     /// The route of a request without the key directory. It counts towards the next request for leases.
     pub(crate) fn plan(&self, cx: &OperationContext, request: Request) -> Route {
         let route = plan(request, &self.topology(cx));
@@ -131,6 +150,9 @@ impl Dispatcher {
 
     /// The route of a request, after a lookup if that pays.
     pub(crate) async fn route(&self, cx: &OperationContext, request: Request) -> Routed {
+        if request.is_spread {
+            count_refusal(cx);
+        }
         let (began, route) = (self.tables.now(), self.plan(cx, request));
         let guess = route
             .keys

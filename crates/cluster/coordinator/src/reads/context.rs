@@ -40,10 +40,12 @@ impl RouterContext {
         RouterContext { reads: Arc::clone(reads), operation, eval, batches: 0, quota_bytes: usize::MAX }
     }
 
-    /// The next batch of an input, for whoever pulls in a loop. Yields now and then, and fails after the deadline.
+    /// The next batch of an input, for whoever pulls in a loop. Yields now and then. Fails after the deadline, and if a join may be torn.
     pub(super) async fn pull(&mut self, input: &mut Input<RouterContext>, wanted: usize) -> Result<Batch> {
         self.pace().await?;
-        input.next(self, wanted).await
+        let batch = input.next(self, wanted).await?;
+        let unprotected = self.operation.overlap.as_ref().filter(|_| self.operation.at.chosen().is_none());
+        unprotected.map_or(Ok(()), |overlap| overlap.check()).map(|()| batch)
     }
 
     /// Counts a batch, or similar work.

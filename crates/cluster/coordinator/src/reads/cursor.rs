@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use base::{Code, CollectionId, Error, Reservation, Result, Timestamp};
-use cluster::command::{CursorReply, array_overhead};
+use cluster::command::array_overhead;
+use cluster::context::overlap::Overlap;
 use cluster::context::read_time::ReadAt;
 use cluster::{Cluster, OperationContext};
 use document::batch::Batch;
@@ -14,12 +15,12 @@ use document::{DocBuf, EvalContext, Variables};
 
 use super::Reads;
 use super::context::RouterContext;
+use super::whole_join::without_repetition;
 use crate::batch_size::{BatchSize, first_batch};
-use crate::reads::cursors::Cursor;
 
 /// How a client gets the rows of a query.
+#[derive(Clone, Copy)]
 pub(super) struct Delivery {
-    pub(super) namespace: String,
     pub(super) batch_size: Option<u64>,
     pub(super) single_batch: bool,
     /// Whether the router may run stages. Otherwise the root is the exchange, each batch of which is one of the client.
@@ -34,6 +35,8 @@ pub(crate) struct QueryCursor {
     eval: EvalContext,
     /// At which time all its collections are read.
     at: ReadAt,
+    /// Of a join.
+    overlap: Option<Arc<Overlap>>,
     began: Timestamp,
     /// The collections that it has read, also through views and stages.
     collections: BTreeSet<CollectionId>,
@@ -50,12 +53,14 @@ struct Results {
     bytes_max: usize,
 }
 
-/// The reply with the first rows of a tree. Opens a cursor for the others.
-pub(super) async fn first_reply(
+/// The first rows of a query, and a cursor for the others.
+pub(super) type FirstRows = (Vec<DocBuf>, Option<Box<QueryCursor>>);
+
+pub(super) async fn first_rows(
     mut cx: RouterContext,
     tree: Tree<RouterContext>,
     delivery: Delivery,
-) -> Result<CursorReply> {
+) -> Result<FirstRows> {
     let bytes_max = cx.reads.cluster.contexts.batch_bytes_max(!delivery.single_batch);
     let mut results =
         Results { root: Input::new(tree), ready: VecDeque::new(), computes: delivery.computes, bytes_max };
@@ -69,12 +74,13 @@ pub(super) async fn first_reply(
             memory: cx.eval.memory.clone(),
             eval: cx.eval.clone(),
             at,
+            overlap: cx.operation.overlap.clone(),
             began: delivery.began,
             collections: cx.operation.offload.collections(),
         })
     });
     cursor.as_deref_mut().map_or(Ok(()), QueryCursor::suspend)?;
-    cx.reads.cursors.reply(&cx.operation, delivery.namespace, cursor.map(Cursor::Query), batch)
+    Ok((batch, cursor))
 }
 
 impl QueryCursor {
@@ -93,6 +99,7 @@ impl QueryCursor {
             memory: eval.memory.clone(),
             eval,
             at: cx.at.for_cursor(),
+            overlap: None,
             began,
             collections: cx.offload.collections(),
         })
@@ -109,14 +116,15 @@ impl QueryCursor {
         self.check_not_forgotten(&reads.cluster)?;
         let mut cx =
             RouterContext::new(reads, cx.clone(), self.eval.clone().with_interrupt(cx.interrupt.clone()));
-        cx.operation.account = self.memory.account();
+        (cx.operation.account, cx.operation.overlap) = (self.memory.account(), self.overlap.clone());
         if !matches!(self.at, ReadAt::Now) {
             cx.operation.at = self.at.clone();
         }
         if self.results.computes {
             reads.cluster.threads.offload(&cx.operation).await;
         }
-        let more = self.results.fill(&mut cx, size, batch).await?;
+        let filled = self.results.fill(&mut cx, size, batch).await;
+        let more = if self.overlap.is_some() { filled.map_err(without_repetition) } else { filled }?;
         self.collections.extend(cx.operation.offload.collections());
         self.suspend().map(|()| more)
     }

@@ -21,6 +21,7 @@ use shard::client::unexpected;
 use super::Reads;
 use super::explain_search::Searches;
 use super::explain_stages::{Execution, number};
+use super::late_page;
 use super::merge::on_fields;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
 use crate::dispatch::{Located, Reply, Routed};
@@ -195,7 +196,15 @@ async fn explain_on_shards(
     let Routed { route, located, .. } = dispatcher.route(cx, request).await;
     let is_write = matches!(&command, ExplainCommand::Write { .. });
     let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
-    let operation = Operation::Explain(part_of(command.clone()), verbosity);
+    let mut part = command.clone();
+    let mut is_late = false;
+    if let ExplainCommand::Read { read, .. } = &mut part
+        && route.shards().len() > 1
+        && let Some(of_ids) = late_page::read_of_ids(dispatcher, &record, read)
+    {
+        (*read, is_late) = (of_ids, true);
+    }
+    let operation = Operation::Explain(part_of(part), verbosity);
     let request = Request { placed: hashes_of(&route), ..Request::of_shards(Kind::Each, route.shards()) };
     let replies = dispatcher.scatter(cx, request, &|_| operation.clone()).await?;
     let (catalog, mut shards) = (reads.cluster.catalog.copy(), Vec::new());
@@ -228,7 +237,17 @@ async fn explain_on_shards(
             doc! { "roundTrips": 2, "keyDirectory": { "keyPattern": spec.key_document(), "shards": named } },
         );
     }
+    if is_late && route.targets.len() > 1 {
+        own.insert("roundTrips", 2);
+    }
     add_router_part(&mut explanation, &command);
+    // The shards have explained how they find the `_id`s of the page. Each of its documents is then fetched once.
+    if is_late && let Ok(stats) = explanation.get_document_mut("executionStats") {
+        stats.insert(
+            "totalDocsExamined",
+            number(stats.get("totalDocsExamined")) + number(stats.get("nReturned")),
+        );
+    }
     Ok(OperationReply::Document(explanation))
 }
 

@@ -9,7 +9,7 @@
 //! Without a sort, the rows are merged in the order that one scan of all shards has, if they choose the same access path.
 //!
 //! Always holds: each document of a part is returned once. Except for groups, nothing is returned before every part has a
-//! document or has ended.
+//! document or has ended. The first replies show each transaction whole or not at all.
 
 use std::sync::Arc;
 
@@ -18,22 +18,25 @@ use base::{Code, Error, NodeId, Reservation, Result};
 use bytes::Bytes;
 use catalog::{Catalog, CollectionRecord};
 use cluster::OperationContext;
-use cluster::command::{CursorId, ReadPreference, ScanCommand, ScanReply, ScanSize, array_overhead};
+use cluster::command::{ReadPreference, ScanCommand, ScanReply, ScanSize, array_overhead};
+use cluster::context::overlap::{Overlap, Shape};
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{ShardRef, mapped_shards, owner_of};
+use cluster::resolve::{mapped_shards, owner_of};
 use cluster::retry::{Attempt, Retries, graver, is_stale, unavailable};
 use document::batch::Batch;
 use document::pipeline::Row;
 use document::pipeline::operator::{Flow, NextBatch, Operator};
-use document::{DocBuf, HashRange, ShardKey};
+use document::{DocBuf, HashRange};
 use futures::FutureExt;
-use query::execute::HashScope;
+use futures::future::BoxFuture;
 use query::tree::Merge;
 use shard::client::{ShardCall, unexpected};
 
 use super::buffer::Buffer;
 use super::context::RouterContext;
+use super::part::{Part, Source};
+use crate::dispatch::whole::{Readers, is_unwatched};
 use crate::dispatch::{Dispatcher, Routed, without_snapshot};
 use crate::route::placement_key::needs_all_shards;
 use crate::route::{Kind, Next, Request, Route, RouteTarget};
@@ -62,10 +65,13 @@ pub(crate) struct Gather {
     /// Whether the first replies are complete. Until then nothing was passed on, and the read can begin again.
     has_replies: bool,
     selection: Selection,
+    watch: Watch,
     /// Whether `scan` no longer shares the memory of the client's message.
     is_detached: bool,
     /// The connections that were lost during the client's current request.
     losses: u32,
+    /// Of the documents that it has returned, if they are wanted.
+    ranks: Option<Vec<Bytes>>,
     /// The memory of the buffers.
     memory: Reservation,
 }
@@ -80,106 +86,14 @@ enum Selection {
     Chunk,
 }
 
-/// Where the next documents of a part come from.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
-    /// A new scan of its target.
-    Scan,
-    /// A cursor on a node.
-    Cursor(NodeId, CursorId),
-    /// Its shards must be looked up again.
-    Lost,
-    /// There are none beyond its buffer.
-    Done,
-}
-
-/// The documents in a range of hashes.
-struct Part {
-    shard_key: Vec<String>,
-    range: HashRange,
-    /// The ranges that contained these documents under earlier shard keys of the collection, since the read began.
-    earlier: Vec<HashScope>,
-    /// The shard that has the documents of the range, and further ones that are read as one with it.
-    target: RouteTarget,
-    source: Source,
-    /// Whether the shard also has documents outside of the range.
-    is_scoped: bool,
-    /// The position after which to continue without a cursor. `None` at the start.
-    position: Option<Bytes>,
-    buffer: Buffer,
-}
-
-impl Part {
-    fn whole(target: RouteTarget) -> Part {
-        Part {
-            shard_key: target.first.record.shard_key.clone(),
-            range: target.first.placement().hashes,
-            earlier: Vec::new(),
-            target,
-            source: Source::Scan,
-            is_scoped: false,
-            position: None,
-            buffer: Buffer::default(),
-        }
-    }
-
-    fn scope(&self) -> HashScope {
-        HashScope { key: ShardKey::from(self.shard_key.clone()), range: self.range }
-    }
-
-    fn is_done(&self) -> bool {
-        self.source == Source::Done
-    }
-
-    fn is_at_start(&self) -> bool {
-        !matches!(self.source, Source::Cursor(..)) && self.position.is_none() && self.buffer.is_empty()
-    }
-
-    fn needs_more(&self, grouped: bool) -> bool {
-        (self.buffer.is_empty() || grouped) && !self.is_done()
-    }
-
-    /// Divides the part among the shards that have its documents according to `record`.
-    fn relocated(&self, record: &Arc<CollectionRecord>) -> Vec<Part> {
-        let others = self.target.others.iter().map(|shard_ref| shard_ref.placement().hashes);
-        std::iter::once(self.range)
-            .chain(others)
-            .flat_map(|range| self.relocated_range(range, record))
-            .collect()
-    }
-
-    fn relocated_range(&self, range: HashRange, record: &Arc<CollectionRecord>) -> Vec<Part> {
-        let same_key = record.shard_key == self.shard_key;
-        let mut earlier = self.earlier.clone();
-        if !same_key && range != HashRange::WHOLE {
-            earlier.push(HashScope { range, ..self.scope() });
-        }
-        let cut = |shard_ref: ShardRef| {
-            let hashes = shard_ref.placement().hashes;
-            let range = if same_key { range } else { HashRange::WHOLE };
-            hashes.intersection(range).map(|owned| Part {
-                range: owned,
-                earlier: earlier.clone(),
-                is_scoped: owned != hashes,
-                position: self.position.clone(),
-                ..Part::whole(RouteTarget::of_primary(shard_ref))
-            })
-        };
-        mapped_shards(record).into_iter().filter_map(cut).collect()
-    }
-
-    fn take(&mut self, node: NodeId, reply: ScanReply) -> Result<()> {
-        let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
-        self.buffer.extend(ranks.zip(reply.documents));
-        self.target.placed = None;
-        self.source = match reply.cursor {
-            _ if reply.is_done => Source::Done,
-            Some(cursor) => Source::Cursor(node, cursor),
-            None => Source::Scan,
-        };
-        self.position = (!reply.position.is_empty()).then_some(reply.position);
-        if self.is_done() { self.buffer.finish() } else { Ok(()) }
-    }
+/// Whether the first replies are tested for a transaction that only some of them have (`dispatch::whole`).
+enum Watch {
+    /// They need no test, or the read is part of a join, which has its own.
+    Off,
+    /// From when on several shards are asked.
+    Ready,
+    /// Several shards were asked.
+    On(Arc<Overlap>),
 }
 
 impl Gather {
@@ -206,6 +120,12 @@ impl Gather {
             has_replies: false,
             is_detached: false,
             losses: 0,
+            ranks: None,
+            watch: match is_unwatched(cx) && routed.route.keys.as_ref().is_none_or(|keys| keys.keys.len() > 1)
+            {
+                true => Watch::Ready,
+                false => Watch::Off,
+            },
             selection: match routed.route.keys {
                 Some(_) => Selection::Keys(Some(Box::new(routed))),
                 None => Selection::Filter,
@@ -217,7 +137,7 @@ impl Gather {
     /// The read of only the documents in a range of hashes. Its route must name no unique keys.
     pub(super) fn of_hashes(mut self, hashes: HashRange) -> Gather {
         assert!(matches!(self.selection, Selection::Filter), "a read by unique keys has no range of hashes");
-        self.selection = Selection::Chunk;
+        (self.selection, self.watch) = (Selection::Chunk, Watch::Off);
         let owner = Part::whole(RouteTarget::of_primary(owner_of(&self.record, hashes.first)));
         self.parts =
             Part { shard_key: self.record.shown_fields(), ..owner }.relocated_range(hashes, &self.record);
@@ -245,6 +165,14 @@ impl Gather {
         Ok((documents, Flow::done_if(!more?)))
     }
 
+    /// The ranks and the documents of a whole read with a limit. `None` if they exceed one reply.
+    pub(super) async fn page(mut self, cx: &OperationContext) -> Result<Option<(Vec<Bytes>, Vec<DocBuf>)>> {
+        self.ranks = Some(Vec::new());
+        let wanted = self.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        let (documents, flow) = self.documents(cx, wanted.saturating_add(1)).await?;
+        Ok(self.ranks.take().filter(|_| flow == Flow::Done).map(|ranks| (ranks, documents)))
+    }
+
     /// Gets the first documents of a read by unique keys. Begins again if a key may have changed its shard meanwhile.
     async fn ask_by_keys(&mut self, cx: &OperationContext, mut routed: Routed, wanted: usize) -> Result<()> {
         // The second row shows that the first is not the only one.
@@ -266,8 +194,10 @@ impl Gather {
         match dispatcher.next(cx, &routed, self.documents_found(&routed.route)).await {
             Next::Done | Next::LookUp => {}
             next => {
-                let again = Again { gather: self, cx, wanted, in_snapshot: next == Next::Snapshot };
-                let asked = Retries::of_read().run(&dispatcher.cluster().catalog, cx, again).await;
+                let mut asked = self.ask_again(cx, wanted, next == Next::Snapshot).await;
+                if asked.is_ok() && self.may_be_torn() {
+                    asked = self.ask_again(cx, wanted, true).await;
+                }
                 asked.map_err(|error| unavailable(&self.record.namespace, error))?;
             }
         }
@@ -351,6 +281,9 @@ impl Gather {
             if documents > 0 && bytes + length + array_overhead(out.len()) > bytes_max {
                 return Ok(true);
             }
+            if let Some(ranks) = self.ranks.as_mut().filter(|_| self.skip == 0) {
+                ranks.extend(part.buffer.front().map(|(rank, _)| rank.clone()));
+            }
             let Some(document) = part.buffer.pop()? else { continue };
             if self.skip > 0 {
                 self.skip -= 1;
@@ -371,9 +304,17 @@ impl Gather {
         let (dispatcher, cx) = (Arc::clone(&self.dispatcher), &self.own_context(cx));
         let layout = |gather: &Gather| (gather.record.id, gather.record.shard_map.epoch);
         let planned = (matches!(self.selection, Selection::Filter) && !self.has_begun).then(|| layout(self));
-        let (retries, refill) = (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
-        let mut asked = retries.run(&dispatcher.cluster().catalog, cx, refill).await;
-        if asked.is_ok() && planned.is_some_and(|planned| planned != layout(self)) {
+        let mut in_snapshot = self.needs_watch() && dispatcher.expects_overlap(cx, self.readers());
+        let mut asked = Ok(());
+        if !in_snapshot {
+            let (retries, refill) =
+                (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
+            asked = retries.run(&dispatcher.cluster().catalog, cx, refill).await;
+            in_snapshot = asked.is_ok() && self.may_be_torn();
+        }
+        if in_snapshot {
+            asked = self.ask_again(cx, documents, true).await;
+        } else if asked.is_ok() && planned.is_some_and(|planned| planned != layout(self)) {
             asked = self.confirm_after_reshard(cx, documents).boxed().await;
         }
         asked.map_err(|error| unavailable(&self.record.namespace, error))
@@ -387,18 +328,65 @@ impl Gather {
         if route.next(None, self.documents_found(&route)) == Next::Done {
             return Ok(());
         }
-        let again = Again { gather: self, cx, wanted, in_snapshot: true };
-        Retries::of_read().run(&dispatcher.cluster().catalog, cx, again).await
+        self.ask_again(cx, wanted, true).await
+    }
+
+    /// Replaces the first replies.
+    fn ask_again<'a>(
+        &'a mut self,
+        cx: &'a OperationContext,
+        wanted: usize,
+        in_snapshot: bool,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (dispatcher, again) =
+                (Arc::clone(&self.dispatcher), Again { gather: self, cx, wanted, in_snapshot });
+            Retries::of_read().run(&dispatcher.cluster().catalog, cx, again).await?;
+            if in_snapshot {
+                // This shows whether the next read needs one.
+                self.may_be_torn();
+                // The cursors of the parts keep their views for longer than the nodes keep the snapshot.
+                self.at = cx.at.clone();
+            }
+            Ok(())
+        })
+    }
+
+    fn readers(&self) -> Readers {
+        (self.record.id, Shape::Exchange)
+    }
+
+    /// Whether several shards are about to be asked for the first time.
+    fn needs_watch(&self) -> bool {
+        let is_wide = || self.parts.len() > 1 || self.parts.iter().any(|part| !part.target.others.is_empty());
+        matches!(self.watch, Watch::Ready) && !self.has_replies && is_wide()
+    }
+
+    /// The context for the next calls, if their views must be noted.
+    fn watched(&mut self, cx: &OperationContext) -> Option<Box<OperationContext>> {
+        if self.needs_watch() {
+            self.watch = Watch::On(self.dispatcher.watch(Shape::Exchange));
+        }
+        let Watch::On(overlap) = &self.watch else { return None };
+        Some(Box::new(OperationContext { overlap: Some(Arc::clone(overlap)), ..cx.clone() }))
+    }
+
+    /// Ends the watch of the first replies.
+    fn may_be_torn(&mut self) -> bool {
+        let Watch::On(overlap) = &self.watch else { return false };
+        let has_overlapped = overlap.may_be_torn();
+        self.watch = Watch::Ready;
+        self.dispatcher.judge(self.readers(), has_overlapped)
     }
 
     /// One attempt at that. Parts that have failed are lost.
     async fn refill(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
         while self.needs_more() {
             self.locate_parts(cx).await?;
-            let size = self.part_size(documents);
+            let (size, watched) = (self.part_size(documents), self.watched(cx));
             let asked = self.parts_to_request();
             let calls = asked.iter().filter_map(|at| self.call(*at, size)).collect();
-            let answers = self.dispatcher.call_each(cx, calls).await;
+            let answers = self.dispatcher.call_each(watched.as_deref().unwrap_or(cx), calls).await;
             let (mut failed, mut detours, mut all_shards) = (None, Vec::new(), None);
             for (at, answer) in asked.into_iter().zip(answers) {
                 let detour = |error| {
@@ -604,10 +592,12 @@ impl Gather {
         let skip = if self.parts.len() == 1 && part.position.is_none() { self.skip } else { 0 };
         let limit = self.limit.map(|limit| limit.saturating_add(self.skip - skip));
         let mut scan = ScanCommand {
-            ranked: self.is_ranked(),
+            ranked: self.is_ranked() || self.ranks.is_some(),
             after: part.position.clone(),
             scopes,
             size,
+            // Without a cursor, a part would continue in a newer view.
+            keep: self.scan.keep || self.is_ranked() && matches!(self.watch, Watch::On(_)),
             ..self.scan.clone()
         };
         (scan.read.skip, scan.read.limit) = (skip, limit);
@@ -671,7 +661,7 @@ impl Attempt for Refill<'_> {
     }
 }
 
-/// The attempts at a read by unique keys whose first replies do not count.
+/// The attempts at a read whose first replies do not count.
 struct Again<'a> {
     gather: &'a mut Gather,
     cx: &'a OperationContext,
@@ -689,6 +679,15 @@ impl Attempt for Again<'_> {
         gather.restart(record.as_ref())?;
         if *in_snapshot {
             gather.at = gather.dispatcher.snapshot(cx, &gather.record).await?;
+        }
+        if record.is_some() && !matches!(gather.watch, Watch::Off) {
+            (gather.watch, gather.has_replies) = (Watch::Ready, false);
+            let request = Request::of_read(gather.kind, &gather.record, &gather.scan.read, None)?;
+            // A key alone does not tell its shard.
+            if request.keys.is_none() {
+                let request = Request { may_lease: false, ..request };
+                gather.begin_again(gather.dispatcher.plan(&gather.own_context(cx), request).targets);
+            }
         }
         gather.refill(&gather.own_context(cx), *wanted).boxed().await.map_err(without_snapshot)
     }

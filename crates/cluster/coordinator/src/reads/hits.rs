@@ -84,7 +84,11 @@ impl IndexShards {
                     others: Vec::new(),
                 }))
             };
-            reads.dispatcher.scatter(cx, Request::of_shards(kind, shards), &search).await
+            let request = Request::of_shards(kind, shards);
+            match kind {
+                Kind::Search => reads.dispatcher.scatter_whole(cx, request, &search).await,
+                _ => reads.dispatcher.scatter(cx, request, &search).await,
+            }
         };
         Box::pin(async move {
             let replies =

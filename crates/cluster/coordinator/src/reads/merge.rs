@@ -355,6 +355,7 @@ pub(super) fn writing_context(cx: &OperationContext) -> OperationContext {
         identity: None,
         reads: ReadPreference::default(),
         at: ReadAt::Now,
+        overlap: None,
         ..cx.clone()
     }
 }

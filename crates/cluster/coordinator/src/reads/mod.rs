@@ -17,8 +17,10 @@ mod relation;
 mod trace;
 
 // Leaves.
-mod gather;
 mod buffer;
+mod part;
+mod gather;
+mod late_page;
 mod chunk_read;
 mod summary;
 mod cluster_catalog;
@@ -40,6 +42,7 @@ mod merge;
 mod out;
 
 mod open;
+mod whole_join;
 mod cursor;
 pub(crate) mod cursors;
 mod point;
@@ -64,15 +67,16 @@ use self::context::{RouterContext, Rows};
 use crate::dispatch::Dispatcher;
 
 pub(crate) use self::cursor::QueryCursor;
-use self::cursor::{Delivery, first_reply};
+use self::cursor::{Delivery, first_rows};
 use self::open::Query;
 use self::relation::Relation;
 use self::scope::Scope;
 pub(crate) use self::tail::Tail;
+use self::whole_join::Join;
 use crate::advice::Advisor;
 use crate::catalog_views::CatalogViews;
 use crate::changes::Finder;
-use crate::reads::cursors::Cursors;
+use crate::reads::cursors::{Cursor, Cursors};
 use crate::statistics::Statistics;
 use crate::writes::Writes;
 use cluster::Cluster;
@@ -138,8 +142,7 @@ impl Reads {
     ) -> Result<CursorReply> {
         let AggregateCommand { namespace, pipeline, read, batch_size } = command;
         // A pipeline that writes has no results, and is executed whatever batch the client wants.
-        let last = pipeline.last().and_then(Bson::as_document);
-        let writes = last.is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"));
+        let writes = whole_join::writes(&pipeline);
         let relation = Relation::named(&self.cluster, cx, &namespace).await?;
         let query = Query { pipeline: Some(pipeline), ..Query::of_read(namespace, Box::new(read)) };
         self.reply(cx, relation, query, batch_size.filter(|_| !writes)).await
@@ -186,17 +189,18 @@ impl Reads {
         documents: Vec<Document>,
         batch_size: Option<u64>,
     ) -> Result<CursorReply> {
-        let cx =
+        let router =
             RouterContext::new(self, cx.clone(), self.cluster.contexts.for_eval(cx, Variables::default()));
         let delivery = Delivery {
-            namespace: namespace.full_name(),
             batch_size: batch_size.or(Some(u64::MAX)),
             single_batch: false,
             computes: true,
             began: self.cluster.clock.now(),
         };
-        self.cluster.threads.offload(&cx.operation).await;
-        first_reply(cx, Values::tree(documents.into_iter().map(Row::Tree)), delivery).await
+        self.cluster.threads.offload(cx).await;
+        let (batch, rest) =
+            first_rows(router, Values::tree(documents.into_iter().map(Row::Tree)), delivery).await?;
+        self.cursors.reply(cx, namespace.full_name(), rest.map(Cursor::Query), batch)
     }
 
     /// Runs a query up to its first batch. Boxed, so that the future of a point read stays small.
@@ -210,14 +214,32 @@ impl Reads {
         Box::pin(async move {
             let (namespace, computes) = (query.namespace.full_name(), query.computes(&relation));
             let delivery = Delivery {
-                namespace,
                 batch_size,
                 single_batch: query.single_batch,
                 computes,
                 began: self.cluster.clock.now(),
             };
-            let (cx, tree) = self.start(cx, relation, query).await?;
-            first_reply(cx, tree, delivery).await
+            let (batch, rest) =
+                match Join::of(&self.dispatcher, cx, (&query.namespace, &relation), query.given()) {
+                    Some(join) => {
+                        let (relation, query) = (&relation, &query);
+                        let run = |cx| {
+                            async move {
+                                let (cx, tree) = self.start_again(&cx, relation, query).await?;
+                                let (batch, rest) = first_rows(cx, tree, delivery).await?;
+                                let stays_open = rest.is_some();
+                                Ok(((batch, rest), stays_open))
+                            }
+                            .boxed()
+                        };
+                        join.run(&run).boxed().await?
+                    }
+                    None => {
+                        let (cx, tree) = self.start(cx, relation, query).await?;
+                        first_rows(cx, tree, delivery).await?
+                    }
+                };
+            self.cursors.reply(cx, namespace, rest.map(Cursor::Query), batch)
         })
     }
 
@@ -232,8 +254,33 @@ impl Reads {
         self.cluster.contexts.check_filter_room(cx, &read)?;
         let relation = Relation::named(&self.cluster, cx, &namespace).await?;
         let query = Query { summary: Some(summary), ..Query::of_read(namespace, Box::new(read)) };
-        let (mut cx, tree) = self.start(cx, relation, query).boxed().await?;
-        Ok(Rows::new(tree).next(&mut cx).await?.and_then(|row| row.into_tree().remove(summary::FIELD)))
+        let only_row = |(mut cx, tree)| async move { Rows::new(tree).next(&mut cx).await };
+        let row = match Join::of(&self.dispatcher, cx, (&query.namespace, &relation), &[]) {
+            Some(join) => {
+                let (relation, query) = (&relation, &query);
+                let run = |cx| {
+                    async move { Ok((only_row(self.start_again(&cx, relation, query).await?).await?, false)) }
+                        .boxed()
+                };
+                join.run(&run).boxed().await?
+            }
+            None => only_row(self.start(cx, relation, query).boxed().await?).await?,
+        };
+        Ok(row.and_then(|row| row.into_tree().remove(summary::FIELD)))
+    }
+
+    /// [`Reads::start`] for an attempt at a join. In a snapshot, the name may stand for something else.
+    async fn start_again(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        relation: &Relation,
+        query: &Query,
+    ) -> Result<(RouterContext, Tree<RouterContext>)> {
+        let relation = match cx.at.chosen() {
+            Some(_) => Relation::named(&self.cluster, cx, &query.namespace).await?,
+            None => relation.clone(),
+        };
+        self.start(cx, relation, query.clone()).await
     }
 
     /// The tree of a command, and its context.

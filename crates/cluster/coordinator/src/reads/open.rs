@@ -20,7 +20,7 @@ use document::{DocRef, Value, Variables};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use query::execute::Steps;
-use query::tree::{LogicalPlan, Summary, light_input_bytes};
+use query::tree::{LogicalPlan, Merge, Summary, light_input_bytes};
 
 use super::context::RouterContext;
 use super::facet::Facets;
@@ -35,7 +35,7 @@ use super::scope::Scope;
 use super::summary::{self, ShardSummary};
 use super::trace::Trace;
 use super::union::Union;
-use super::{chunk_read, search, sources};
+use super::{chunk_read, late_page, search, sources};
 use crate::route::{Kind, Request};
 
 /// The collection of a pipeline that has none.
@@ -113,7 +113,7 @@ impl Query {
         Ok(parsed)
     }
 
-    fn given(&self) -> &[Bson] {
+    pub(super) fn given(&self) -> &[Bson] {
         self.pipeline.as_deref().unwrap_or_default()
     }
 
@@ -205,6 +205,7 @@ impl Opening<'_> {
         if let Some(summary) = exchange.summary {
             return Ok(ShardSummary::tree(record, namespace, *exchange.read, summary));
         }
+        reads.dispatcher.order_ties([&mut *exchange.read], record);
         let chunk = chunk_read::take_hashes(record, &mut exchange.read)?;
         let kind = if pipeline.is_some() { Kind::Aggregate } else { Kind::Find };
         if kind == Kind::Find && !single_batch && chunk.is_none() && shard::is_export(&exchange.read) {
@@ -213,7 +214,6 @@ impl Opening<'_> {
         let mut request = Request::of_read(kind, record, &exchange.read, exchange.filter.as_deref())?;
         // A chunk has only some of the documents with a key.
         request.keys.take_if(|_| chunk.is_some());
-        let routed = reads.dispatcher.route(cx, request).await;
         let keep = !single_batch || pipeline.is_some();
         let scan = ScanCommand {
             keep,
@@ -225,6 +225,15 @@ impl Opening<'_> {
         if plan.stages().any(|stage| matches!(stage, Stage::Sort { .. })) {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
         }
+        if late_page::is_late(&scan.read)
+            && exchange.merge != Merge::Complete
+            && chunk.is_none()
+            && let Some(rows) = late_page::rows(&reads.dispatcher, cx, &request, &scan).boxed().await?
+        {
+            let row = move |row| if exchange.is_annotated { Row::from_message(&row) } else { Row::Raw(row) };
+            return compile(self.scope, Values::tree(rows.into_iter().map(row)), plan, trace.as_deref());
+        }
+        let routed = reads.dispatcher.route(cx, request).await;
         let gather = Gather::new(&reads.dispatcher, cx, routed, scan, exchange.merge);
         compile(
             self.scope,

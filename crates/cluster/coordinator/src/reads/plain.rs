@@ -16,12 +16,13 @@ use super::Reads;
 use super::cursor::QueryCursor;
 use super::cursors::Cursor;
 use super::gather::Gather;
+use super::late_page;
 use crate::batch_size::first_batch;
 use crate::route::{Kind, Request};
 
-/// Whether a find can take this path. An export and the read of a chunk are prepared by `open`.
+/// Whether a find can take this path. An export, a late page and the read of a chunk are prepared by `open`.
 pub(super) fn accepts(read: &ReadSpec) -> bool {
-    read.index_range == IndexRange::default() && !shard::is_export(read)
+    read.index_range == IndexRange::default() && !shard::is_export(read) && !late_page::is_late(read)
 }
 
 /// The reply with the first documents. Opens a cursor for the others, if the scan is to be kept.
@@ -34,6 +35,7 @@ pub(super) async fn find(
 ) -> Result<CursorReply> {
     let (namespace, keep, began) = (scan.namespace.full_name(), scan.keep, reads.cluster.clock.now());
     use_default(&mut scan.read, record);
+    reads.dispatcher.order_ties([&mut *scan.read], record);
     reads.cluster.work.count(record, Some(&scan.read), 1);
     let request = Request::of_read(Kind::Find, record, &scan.read, None)?;
     let routed = reads.dispatcher.route(cx, request).await;

@@ -16,6 +16,7 @@ use cluster::retry::unavailable;
 use cluster::{Cluster, OperationContext};
 
 /// The kind of source that a namespace resolves to.
+#[derive(Clone)]
 pub(super) enum Relation {
     Collection(Arc<CollectionRecord>),
     View,

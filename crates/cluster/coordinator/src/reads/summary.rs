@@ -103,7 +103,7 @@ impl ShardSummary {
             let mut read = self.read.clone();
             use_default(&mut read, &record);
             let request = Request::of_read(Kind::Summary, &record, &read, None)?;
-            dispatcher.scatter(cx, request, &|_| self.operation(read.clone())).await
+            dispatcher.scatter_whole(cx, request, &|_| self.operation(read.clone())).await
         };
         Ok(match dispatcher.on_collection(cx, &self.namespace, attempt).await? {
             Some(replies) => replies.into_iter().map(|Reply { reply, .. }| reply).collect(),

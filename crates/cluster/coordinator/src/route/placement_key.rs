@@ -161,7 +161,7 @@ pub(crate) fn needs_all_shards(error: &Error) -> bool {
     error.code == Code::HAS_STRAYS
 }
 
-/// Records such a refusal, whose cost counts in the choice of keys.
+/// Records such a refusal, or a read of a value that is spread. Their cost counts in the choice of keys.
 pub(crate) fn count_refusal(cx: &OperationContext) {
     cx.offload.record(|plans| plans.add_stage(PlanStage::Strays));
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::Result;
 use catalog::CollectionRecord;
 use cluster::command::ReadSpec;
-use cluster::resolve::{ShardRef, mapped_shards, shards_matching, shards_of_plain_filter};
+use cluster::resolve::{ShardRef, mapped_shards, shard_key, shards_matching, shards_of_plain_filter};
 use document::filter::Filter;
 use query::directory::{HINTED, Keys};
 
@@ -63,6 +63,8 @@ pub(crate) struct Request {
     pub(crate) keys: Option<Keys>,
     /// The hashes of the values of a placement key, if it has narrowed the shards.
     pub(crate) placed: Option<Vec<u64>>,
+    /// Whether it asks all shards because the placement key spreads one of its values.
+    pub(crate) is_spread: bool,
     /// For a write: the hash of its one value of a placement key, if that shard is asked before the others (`writes::placement_key`).
     pub(crate) home: Option<u64>,
     /// Whether it is a find to which one document with its key is the whole answer, even if the key's index has just been dropped.
@@ -79,6 +81,7 @@ impl Request {
             shards,
             keys: None,
             placed: None,
+            is_spread: false,
             home: None,
             takes_any: false,
             may_look_up: true,
@@ -135,6 +138,9 @@ impl Request {
                 keys.index != HINTED && takes_any(keys) || placement_key::is_one_id(record, keys)
             });
         Ok(Request {
+            is_spread: keys.is_none()
+                && record.placement_key().is_some()
+                && shard_key(record).names_spread_value(filter),
             keys,
             takes_any,
             may_look_up: !lacks_hint && !may_be_worse,

@@ -89,6 +89,8 @@ impl Writes {
         let mut tried = None;
         if let Some(shard_ref) = self.led(cx, &command.namespace) {
             command.use_default_collation(&shard_ref.record);
+            let targets = command.statements.iter_mut().filter_map(WriteStatement::target_mut);
+            self.dispatcher.order_ties(targets, &shard_ref.record);
             sort_sources(cx, &mut command, &shard_ref.record);
             let first = command.statements.first().and_then(WriteStatement::target);
             self.cluster.work.count(&shard_ref.record, first, command.statements.len());
@@ -125,6 +127,7 @@ impl Writes {
         if let Some(shard_ref) = self.led(cx, &command.namespace) {
             let target = command.statement.target_mut();
             target.into_iter().for_each(|target| use_default(target, &shard_ref.record));
+            self.dispatcher.order_ties(command.statement.target_mut(), &shard_ref.record);
             self.cluster.work.count(&shard_ref.record, command.statement.target(), 1);
             let outcome = self.dispatcher.local().find_and_modify(cx, &shard_ref, &command).await;
             if !has_moved(&outcome) {
@@ -409,6 +412,7 @@ impl Attempt for WriteAttempts<'_> {
             cluster.names.note_new_collection(cx, &record).boxed().await?;
         }
         write.use_default_collation(&record);
+        writes.dispatcher.order_ties(write.targets_mut(), &record);
         let mut has_generated_ids = false;
         if let Operation::Write(command) = &mut write {
             sort_sources(cx, command, &record);

@@ -165,6 +165,7 @@ impl Writes {
         transaction: &mut InternalTransaction<'_>,
     ) -> Result<Option<Vec<ShardId>>> {
         operation.use_default_collation(record);
+        self.dispatcher.order_ties(operation.targets_mut(), record);
         let statement = operation.statements().first().expect("a write has a statement");
         let request = match destination(record, statement)? {
             // All attempts write to this shard, where they conflict.

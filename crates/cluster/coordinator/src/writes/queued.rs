@@ -159,6 +159,7 @@ impl Writes {
                 event_time,
                 vouch: None,
                 committed: None,
+                ages: None,
             })
         };
         match offload::run(|task| self.cluster.spawner.spawn_query(task), interrupt, serve).await {

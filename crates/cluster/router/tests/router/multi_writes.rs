@@ -54,7 +54,14 @@ async fn an_ordered_command_keeps_its_order_across_reshards() {
             node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
             if shards == 3 {
                 let (path, reason) = (Some("user".to_owned()), String::new());
-                let request = KeyRequest { namespace: things(), path, reason, is_pinned: true, judged: None };
+                let request = KeyRequest {
+                    namespace: things(),
+                    path,
+                    spread: Vec::new(),
+                    reason,
+                    is_pinned: true,
+                    judged: None,
+                };
                 node.router.choose_key(&node.cx, request).await.expect("places");
             }
         }

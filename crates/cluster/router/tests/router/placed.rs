@@ -2,24 +2,75 @@
 
 use base::SessionId;
 use bson::doc;
-use router::command::{FindAndModifyCommand, UpdateSpec, UpdateStatement, WriteCommand, WriteStatement};
+use document::ShardKey;
+use router::command::{
+    ExplainCommand, FindAndModifyCommand, UpdateSpec, UpdateStatement, Verbosity, WriteCommand,
+    WriteStatement,
+};
 use router::{
-    KeyRequest, OperationContext, ShardSelector, ShardingBackend, TransactionBackend, WriteBackend,
+    KeyRequest, OperationContext, ReadBackend, ShardSelector, ShardingBackend, TransactionBackend,
+    WriteBackend,
 };
 
 use crate::directory::reached;
-use crate::support::{Node, encode, one, set, set_all, things, updating};
+use crate::support::{Node, encode, insertion, matching, one, set, set_all, things, updating};
 
 /// Ten users with two documents each, in six shards.
 async fn placed() -> Node {
     let node = Node::new().await;
     node.insert((0..20).map(|id| doc! { "_id": id, "user": id % 10 })).await;
     node.router.set_shard_count(&node.cx, &things(), 6_u32.into()).await.expect("splits");
-    let path = Some("user".to_owned());
-    let request =
-        KeyRequest { namespace: things(), path, reason: String::new(), is_pinned: true, judged: None };
-    node.router.choose_key(&node.cx, request).await.expect("places");
+    place(&node, &[]).await;
     node
+}
+
+async fn place(node: &Node, large_users: &[i32]) {
+    let hash = |user: &i32| {
+        ShardKey::new(["user"]).hash(encode(&doc! { "user": user }).as_doc()).expect("is no array")
+    };
+    let (path, spread) = (Some("user".to_owned()), large_users.iter().map(hash).collect());
+    let request = KeyRequest {
+        namespace: things(),
+        path,
+        spread,
+        reason: String::new(),
+        is_pinned: true,
+        judged: None,
+    };
+    node.router.choose_key(&node.cx, request).await.expect("places");
+}
+
+#[tokio::test]
+async fn a_value_that_has_become_large_is_spread_and_the_others_keep_one_shard() {
+    let node = placed().await;
+    let inserted = async |ids: std::ops::Range<i32>| {
+        let statements = ids.map(|id| insertion(&doc! { "_id": id, "user": 3 })).collect();
+        let command = WriteCommand { ordered: false, ..WriteCommand::new(things(), statements) };
+        assert_eq!(node.router.write(&node.cx, command).await.expect("writes").write_errors, []);
+    };
+    inserted(100..400).await;
+    place(&node, &[3]).await;
+    inserted(400..700).await;
+    // Neither pinning the key again nor another number of shards gathers the value.
+    place(&node, &[]).await;
+    for shards in [6_u32, 4] {
+        node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
+        let read = ExplainCommand::Read { namespace: things(), read: matching(doc! { "user": 3 }) };
+        let explained =
+            node.router.explain(&node.cx, read, Verbosity::ExecutionStats).await.expect("explains");
+        let asked =
+            explained.get_document("psdb").and_then(|own| own.get_array("shardsAsked")).expect("has them");
+        let rows = Vec::from_iter(asked.iter().filter_map(|shard| shard.as_document()?.get_i64("rows").ok()));
+        assert_eq!((rows.len(), rows.iter().sum::<i64>()), (shards as usize, 602));
+        assert!(rows.iter().all(|rows| *rows > 60), "{rows:?}");
+        assert_eq!(
+            reached(&node, async { assert_eq!(node.all(doc! { "user": 4 }).await.len(), 2) }).await,
+            1
+        );
+    }
+    assert_eq!(node.write(vec![counting_all(3)]).await.n, 602);
+    node.update(set_all(doc! { "user": 3, "_id": { "$gte": 690 } }, doc! { "$set": { "user": 4 } })).await;
+    assert_eq!(node.all(doc! { "user": 4 }).await.len(), 12);
 }
 
 fn counting(user: i32) -> UpdateStatement {

@@ -10,6 +10,7 @@ use bson::{Bson, Document, doc};
 use catalog::{Command, IndexSpec, NodeState, ReshardPhase, ReshardPlan};
 use document::sort::SortDirection;
 use document::{DocBuf, HashRange, ShardKey};
+use query::read::Hint;
 use router::command::{
     CountCommand, CreateIndexesCommand, DistinctCommand, ExplainCommand, FindAndModifyCommand, FindCommand,
     GetMoreCommand, ReadSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
@@ -428,7 +429,12 @@ async fn a_cursor_returns_the_first_array_of_its_index_once_in_a_newer_view() {
         let command = FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) };
         let mut reply = node.router().find(cx, command).await.expect("finds");
         insert(vec![doc! { "_id": 2_000, "a": [3_000, 4_000, 5_000] }]).await;
+        // Views are released only if the disk lacks space.
+        (1..=nodes).for_each(|number| cluster.set_free_mib(number, 1));
+        let mut pinned =
+            Vec::from_iter((1..=nodes).map(|number| (number, cluster.node(number).router().pinned_memory())));
         tokio::time::sleep(Duration::from_millis(READ_VIEW_AGE_MS_MAX)).await;
+        pinned.iter_mut().for_each(|(number, pinned)| cluster.node(*number).router().limit_pinned(pinned));
         let mut seen = Vec::from_iter(reply.batch.iter().map(DocBuf::to_document));
         while let Some(cursor) = reply.cursor {
             let command = GetMoreCommand { cursor, namespace: reply.namespace, batch_size: Some(500) };
@@ -436,6 +442,36 @@ async fn a_cursor_returns_the_first_array_of_its_index_once_in_a_newer_view() {
             seen.extend(reply.batch.iter().map(DocBuf::to_document));
         }
         assert_eq!(ids(&seen), Vec::from_iter(0..=2_000), "{shards} shards");
+    }
+}
+
+#[tokio::test]
+async fn an_update_of_many_documents_changes_no_shard_key_in_any_number_of_shards() {
+    for shards in [1, 12] {
+        let node = Node::new().await;
+        node.shard_by(doc! { "group": 1 }, shards).await;
+        let documents = Vec::from_iter((0..120).map(|id| doc! { "_id": id, "group": id }));
+        node.insert(documents.clone()).await;
+        let reply = node.update(set_all(doc! {}, doc! { "$inc": { "group": 1 } })).await;
+        assert_eq!(
+            Vec::from_iter(reply.write_errors.iter().map(|(_, error)| error.code)),
+            [Code::INVALID_OPTIONS]
+        );
+        assert_eq!(node.all(doc! {}).await, documents);
+        let same = set_all(doc! { "group": 7 }, doc! { "$set": { "group": 7, "seen": true } });
+        assert_eq!(node.update(same).await.write_errors, []);
+    }
+}
+
+#[tokio::test]
+async fn a_shard_key_may_be_in_a_reference_and_its_index_may_be_hinted() {
+    let node = Node::new().await;
+    node.shard_by(doc! { "owner.$id": "hashed" }, 4).await;
+    node.insert((0..20).map(|id| doc! { "_id": id, "owner": { "$ref": "users", "$id": id % 5 } })).await;
+    assert_eq!(node.shards_asked(doc! { "owner.$id": 3 }).await, 1);
+    for hint in [Hint::Name("owner.$id_hashed".to_owned()), Hint::Key(doc! { "owner.$id": "hashed" })] {
+        let read = ReadSpec { hint: Some(hint), ..matching(doc! { "owner.$id": 3 }) };
+        assert_eq!(node.find(FindCommand::new(things(), read)).await.batch.len(), 4);
     }
 }
 

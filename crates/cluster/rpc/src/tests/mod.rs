@@ -72,6 +72,7 @@ fn a_reply_that_cannot_be_encoded_does_not_affect_other_operations() {
             lock_wait_us: None,
             plans: None,
             event_time: None,
+            ages: None,
             vouch: None,
             committed: None,
         })

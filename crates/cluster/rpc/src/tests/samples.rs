@@ -98,6 +98,7 @@ fn read() -> ReadSpec {
         demand: Some(query::demand::Demand::FirstOfEach("a.b".to_owned())),
         placed: Some(vec![0, u64::MAX]),
         explained: Some(u64::MAX),
+        ties: Some(query::ties::TieSpec { further: Some(document()), is_reversed: true }),
     }
 }
 
@@ -422,6 +423,7 @@ pub(super) fn remote_operations() -> Vec<RemoteOperation> {
             cutoff: None,
             stamp: session.map(|_| changes::stamp()),
             takes_vouch: session.map(drop),
+            wants_ages: session.map(drop),
         }
     };
     (0..).zip(operations()).zip(found().into_iter().cycle()).map(remote).collect()
@@ -471,6 +473,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         },
         catalog::Command::WeighNodes { weights: vec![(base::NodeId(2), 200)] },
         catalog::Command::SplitForLoad {
+            spread: vec![0, i64::MIN],
             collection: base::CollectionId(7),
             split: catalog::LoadSplit {
                 shards: 18,
@@ -671,6 +674,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         lock_wait_us: None,
         plans: None,
         event_time: None,
+        ages: None,
         vouch: None,
         committed: None,
     };
@@ -739,6 +743,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
                 indexes: vec!["{ a: 1 }".to_owned()],
             }),
             event_time: Some(Timestamp { seconds: 5, counter: 6 }),
+            ages: Some(router::overlap::Ages { views: 3, micros: [Some(u64::MAX), None, Some(0)] }),
             vouch: Some(replica::Vouch { entry: ENTRY, follower: ReplicaId(3) }),
             committed: Some(ENTRY),
         }))),

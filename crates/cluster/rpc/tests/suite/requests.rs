@@ -45,6 +45,7 @@ fn insert(megabytes: usize) -> PeerRequest {
         written: None,
         lock_wait_us: None,
         takes_vouch: None,
+        wants_ages: None,
     }))
 }
 

@@ -313,6 +313,7 @@ impl ShardClient {
             lock_wait_us: cx.offload.lock_wait_us(),
             cutoff: cx.reads.cutoff.time(),
             takes_vouch: None,
+            wants_ages: cx.overlap.is_some().then_some(()),
         }
     }
 
@@ -458,6 +459,9 @@ impl ShardClient {
         others.iter().for_each(|(shard, applied)| self.note_seen(*shard, *applied));
         if let Some(part) = &executed.plans {
             cx.offload.record(|plans| plans.add(part));
+        }
+        if let Some((overlap, ages)) = cx.overlap.as_ref().zip(executed.ages) {
+            overlap.note_ages(ages, self.cluster.clock.monotonic());
         }
         cx.offload.note_event(executed.event_time);
         executed.lock_wait_us.inspect(|total| cx.offload.note_lock_wait(Duration::from_micros(*total)));

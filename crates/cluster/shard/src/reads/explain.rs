@@ -50,6 +50,8 @@ impl Reader {
                 self.explain_aggregate(cx, shard_ref, command, verbosity).await
             }
             ExplainCommand::Read { namespace, read } => {
+                let read = &mut read.clone();
+                shard_ref.inspect(|shard_ref| read.order_ties(&shard_ref.record));
                 let mut request = self.cluster.contexts.parse_read(cx, shard_ref, read)?;
                 let projection = read.parse_projection(&request.context.variables).ok().flatten();
                 let distinct =
@@ -88,6 +90,7 @@ impl Reader {
             .optimized(&variables)?;
         let exchange = tree.exchange.as_ref().expect("the plan has a read");
         let mut read = exchange.read.clone();
+        shard_ref.inspect(|shard_ref| read.order_ties(&shard_ref.record));
         if shard_ref.is_some_and(|shard_ref| sole_shard(&shard_ref.record).is_none()) {
             // The documents to skip may be in any shard.
             read.explained = read.explained.map(|rows| rows.saturating_add(read.skip));

@@ -1,12 +1,13 @@
 //! Keeps what read views pin within the memory budget (`docs/decisions/054-deletes-and-views.md`).
 //!
-//! A view keeps memtables and files that the store has replaced. Idle cursors give up their views first, because they can continue on
-//! newer ones. Snapshots cannot, so their memtables go to the disk. They end only if it has no room.
+//! A view keeps memtables and files that the store has replaced. Its memtables go to the disk. On a newer view, a cursor could miss or
+//! repeat a document that has changed, so it gives its own up only if the disk has no room, or for an erasure. Snapshots then end.
 
 use std::time::Duration;
 
 use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::{MonoTime, Reservation};
+use storage::Purpose;
 
 use super::Reader;
 
@@ -27,21 +28,31 @@ impl Reader {
         PinnedMemory { reservation: self.cluster.memory.reservation(), swept: self.cluster.clock.monotonic() }
     }
 
-    /// Releases views that are too old or pin too much, and counts what stays pinned. Blocks while memory and files are freed.
+    /// Spills or releases views that pin too much, and counts what stays pinned. Blocks while memory and files are freed.
     pub fn limit_pinned(&self, pinned: &mut PinnedMemory) {
         let (host, now) = (&self.cluster.host, self.cluster.clock.monotonic());
         let budget = self.cluster.memory.bytes_max().unwrap_or(usize::MAX) as u64;
-        if host.pinned_bytes() > budget / 4 {
+        if host.pinned_bytes() > budget / 4 && !host.spill_pinned(budget / 4) {
             self.release_idle_views(Duration::ZERO);
-            if !host.spill_pinned(budget / 4) {
-                host.close_read_times_beyond((budget / 2).max(SNAPSHOT_BYTES_MIN));
-            }
+            host.close_read_times_beyond((budget / 2).max(SNAPSHOT_BYTES_MIN));
         } else if now.since(pinned.swept) >= SWEEP_INTERVAL {
-            self.release_idle_views(Duration::from_millis(READ_VIEW_AGE_MS_MAX));
+            self.release_idle_views(self.age_in_the_way());
             pinned.swept = now;
         }
         // Running operations keep their views, and must not lock out the requests that would end them.
         pinned.reservation.set_allocated(host.pinned_bytes().min(budget / 2) as usize);
+    }
+
+    /// The age from which a view keeps files that must go. The history of an erasure is removed a little after its request.
+    fn age_in_the_way(&self) -> Duration {
+        let age_min = Duration::from_millis(READ_VIEW_AGE_MS_MAX);
+        if !self.cluster.host.disk().allows(Purpose::Background) {
+            return age_min;
+        }
+        let requests = self.cluster.catalog.copy().forgotten().erasures();
+        let Some(latest) = requests.iter().map(|request| request.time).max() else { return Duration::MAX };
+        let since_ms = u64::try_from(self.cluster.clock.now().millis() - latest.millis()).unwrap_or(0);
+        Duration::from_millis(since_ms).saturating_sub(age_min).max(age_min)
     }
 
     fn release_idle_views(&self, age_min: Duration) {

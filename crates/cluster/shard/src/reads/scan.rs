@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::{Error, MonoTime, Result, StepCounter, Timestamp};
 use cluster::OperationContext;
 use cluster::command::{CursorId, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
@@ -224,7 +223,7 @@ impl Reader {
             pieces: VecDeque::new(),
             ranked: command.ranked,
             view_since,
-            read_time: cx.at.time(),
+            read_time: cx.at.requested_time(),
         })))
     }
 
@@ -259,7 +258,7 @@ impl Reader {
         Ok(reply)
     }
 
-    /// Replaces the read view of a scan if it is old or was released, so that the store can drop old versions.
+    /// Replaces the read view of a scan if it was released (`pinned`).
     async fn renew_view(&self, cx: &OperationContext, scan: &mut ScanCursor) -> Result<()> {
         self.views.check_replicas(&scan.members)?;
         if let Some(time) = scan.read_time {
@@ -272,7 +271,7 @@ impl Reader {
         let now = self.cluster.clock.monotonic();
         // Only a new view shows whether inserts have overtaken the scan of a capped collection.
         let is_capped = matches!(scan.read.plan().access, Access::Collection { by_insertion: true, .. });
-        if is_capped || now.since(scan.view_since) >= Duration::from_millis(READ_VIEW_AGE_MS_MAX) {
+        if is_capped {
             scan.read.release_view();
         }
         if !scan.read.is_ready() {

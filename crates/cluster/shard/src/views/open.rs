@@ -37,10 +37,17 @@ impl Views {
         if storage::misses::is_crowded() {
             self.cluster.threads.offload(cx).boxed().await;
         }
+        let replica = self.cluster.replicas.shard_of(shard_ref);
+        let opened = |read| {
+            if let (Some(overlap), Ok(replica)) = (&cx.overlap, &replica) {
+                overlap.note(1, replica.milestones());
+            }
+            Some(read)
+        };
         if let Some(at) = cx.at.chosen() {
-            return self.view_at(cx, shard_ref, at, footprint).boxed().await.map(Some);
+            return self.view_at(cx, shard_ref, at, footprint).boxed().await.map(opened);
         }
-        let read = match (self.cluster.replicas.shard_of(shard_ref), shard_ref.source) {
+        let read = match (&replica, shard_ref.source) {
             (Ok(shard), ReadSource::Primary) if cx.reads.cutoff.time().is_some() => {
                 async {
                     self.close_at_cutoff(cx, shard_ref.shard).await?;
@@ -49,15 +56,15 @@ impl Views {
                 .boxed()
                 .await
             }
-            (Ok(shard), ReadSource::Leased) if !self.cluster.replicas.is_leader(&shard) => {
+            (Ok(shard), ReadSource::Leased) if !self.cluster.replicas.is_leader(shard) => {
                 // Only the primary is sure to learn the outcomes of prepared transactions.
                 Ok(shard.read_leased()?.filter(|(_, state)| state.is_settled()).ok_or_else(for_primaries)?)
             }
             (Ok(shard), ReadSource::Primary | ReadSource::Leased) => shard.read().await,
             (Ok(shard), ReadSource::Replica(at_least)) => {
-                self.read_behind(cx, shard_ref.placement(), &shard, at_least).boxed().await
+                self.read_behind(cx, shard_ref.placement(), shard, at_least).boxed().await
             }
-            (Err(error), _) => Err(error),
+            (Err(error), _) => Err(error.clone()),
         };
         match read {
             // A reshard has replaced this shard, or is still copying documents to it.
@@ -65,8 +72,10 @@ impl Views {
                 self.dropped_or(shard_ref, not_serving(shard_ref)).boxed().await
             }
             Ok((_, state)) if !is_routed(&state, shard_ref) => Err(revised(shard_ref)),
-            Ok(read) if read.1.is_settled() => Ok(Some(read)),
-            Ok(read) => self.view_beside_transactions(cx, shard_ref, read, footprint).boxed().await.map(Some),
+            Ok(read) if read.1.is_settled() => Ok(opened(read)),
+            Ok(read) => {
+                self.view_beside_transactions(cx, shard_ref, read, footprint).boxed().await.map(opened)
+            }
             Err(error) if is_stale(&error) => self.dropped_or(shard_ref, error).boxed().await,
             Err(error) => Err(error),
         }

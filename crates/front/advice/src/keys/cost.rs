@@ -23,6 +23,8 @@ const STRAYS_MAX: f64 = 0.01;
 /// One value may have the documents of this many shards, or this share of all.
 const SHARDS_OF_A_VALUE_MAX: f64 = 1.5;
 const VALUE_SHARE_MAX: f64 = 0.02;
+/// Larger values are spread, as long as they have no more than this share together. Their reads cost more than under `_id`.
+const SPREAD_SHARE_MAX: f64 = 0.5;
 
 /// The operations of a period under a placement key.
 pub(crate) struct Forecast {
@@ -104,9 +106,9 @@ impl Forecast {
         self.without_key - self.with_key
     }
 
-    pub(crate) fn advice(&self) -> KeyAdvice {
+    pub(crate) fn advice(&self, spread: Vec<u64>) -> KeyAdvice {
         let targeted_percent = (100.0 * share(self.reads, self.scattered)) as u32;
-        KeyAdvice { path: self.path.clone(), reason: self.gain(), targeted_percent }
+        KeyAdvice { path: self.path.clone(), reason: self.gain(), targeted_percent, spread }
     }
 
     /// Why the key is taken.
@@ -131,23 +133,27 @@ impl Forecast {
     }
 }
 
-/// Why a key does not fit a sample of documents. One that is in use may exceed the limits by as much again.
-pub(crate) fn misfit(
-    layout: &Layout,
-    path: &str,
-    (skew, sampled): (&Skew, u64),
-    is_in_use: bool,
-) -> Option<String> {
-    let (largest, slack) = (share(skew.most_with_value(), sampled), if is_in_use { 2.0 } else { 1.0 });
-    if largest
-        > slack
-            * VALUE_SHARE_MAX
-                .max(SHARDS_OF_A_VALUE_MAX / layout.shards as f64)
-                .min(super::MOST_FREQUENT_SHARE_MAX)
-    {
-        return Some(format!("{} of the documents have the same value of {path}", percent(largest)));
-    }
+/// The hashes of the values that a key must spread, or why it does not fit.
+pub(crate) type Fit = Result<Vec<u64>, String>;
+
+/// How a key fits a sample of documents. One that is in use keeps what it spreads, until another value exceeds the limit by as much again.
+pub(crate) fn fit(layout: &Layout, path: &str, (skew, sampled): (&Skew, u64), in_use: Option<&[u64]>) -> Fit {
     let arrays = share(skew.arrays, sampled);
-    (!is_in_use && arrays > STRAYS_MAX)
-        .then(|| format!("{} of the documents have an array in {path}", percent(arrays)))
+    if in_use.is_none() && arrays > STRAYS_MAX {
+        return Err(format!("{} of the documents have an array in {path}", percent(arrays)));
+    }
+    let limit =
+        VALUE_SHARE_MAX.max(SHARDS_OF_A_VALUE_MAX / layout.shards as f64).min(super::MOST_FREQUENT_SHARE_MAX);
+    let above = |limit| skew.values().filter(move |(_, count)| share(*count, sampled) > limit);
+    if let Some(spread) = in_use.filter(|spread| above(2.0 * limit).all(|(hash, _)| spread.contains(&hash))) {
+        return Ok(spread.to_vec());
+    }
+    let (hashes, counts): (Vec<_>, Vec<_>) = above(limit).unzip();
+    match share(counts.iter().sum(), sampled) {
+        large if large > SPREAD_SHARE_MAX => Err(format!(
+            "{} of the documents have values of {path} that are too common for one shard",
+            percent(large)
+        )),
+        _ => Ok(hashes),
+    }
 }

@@ -240,6 +240,10 @@ impl Analysis {
         if forbidden > 0 {
             drawbacks.push(format!("it forbids {forbidden} of the observed writes"));
         }
+        let moving = self.sum(&|pattern| pattern.moves_under(&key.fields)).count;
+        if moving > 0 && key.fields != self.layout.key.fields {
+            drawbacks.push(format!("{moving} of the observed writes set it"));
+        }
         drawbacks
     }
 

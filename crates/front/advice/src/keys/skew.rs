@@ -1,6 +1,6 @@
 //! How evenly a shard key spreads a sample of documents. Always holds: it keeps hashes, and shows no value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use document::{DocRef, ShardKey, Value};
 
@@ -8,7 +8,8 @@ use document::{DocRef, ShardKey, Value};
 #[derive(Default)]
 pub(crate) struct Skew {
     by_hash: BTreeMap<u64, u64>,
-    most_with_value: u64,
+    /// The hashes of documents that lack a field of the key.
+    incomplete: BTreeSet<u64>,
     /// Documents in which a field of the key is missing or null.
     pub(crate) missing: u64,
     /// Documents with an array in the key, which no shard can own.
@@ -23,8 +24,7 @@ impl Skew {
             self.arrays += 1;
             return;
         };
-        let count = self.by_hash.entry(hash).or_default();
-        *count += 1;
+        *self.by_hash.entry(hash).or_default() += 1;
         let mut is_missing = false;
         for path in key.paths() {
             let value = path.parts().iter().try_fold(Value::Document(document), |outer, part| match outer {
@@ -35,19 +35,22 @@ impl Skew {
             self.has_strings |= matches!(value, Some(Value::String(_) | Value::Document(_)));
         }
         self.missing += u64::from(is_missing);
-        self.most_with_value = self.most_with_value.max(if is_missing { 0 } else { *count });
+        self.incomplete.extend(is_missing.then_some(hash));
     }
 
     pub(crate) fn distinct(&self) -> u64 {
         self.by_hash.len() as u64
     }
 
-    /// The number of documents with the most frequent value other than null.
-    pub(crate) fn most_with_value(&self) -> u64 {
-        self.most_with_value
+    /// The hash and the number of documents of each value other than null.
+    pub(crate) fn values(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.by_hash
+            .iter()
+            .map(|(hash, count)| (*hash, *count))
+            .filter(|(hash, _)| !self.incomplete.contains(hash))
     }
 
-    /// The same for any value.
+    /// The number of documents with the most frequent value.
     pub(crate) fn most_frequent(&self) -> u64 {
         self.by_hash.values().copied().max().unwrap_or(0)
     }

@@ -142,23 +142,23 @@ fn a_skewed_key_is_not_suggested() {
 }
 
 #[test]
-fn one_forbidden_write_rules_a_key_out() {
-    for (update, is_forbidden) in [
-        ("{$set: {user: 1}}, multi: true", true),
-        ("{$rename: {owner: 'user'}}, multi: true", true),
-        ("[{$unset: ['at', 'user']}], multi: true", true),
-        ("[{$replaceWith: '$old'}], multi: true", true),
-        ("{$push: {user: 1}}", true),
-        ("{$set: {user: [1]}}", true),
-        ("{$set: {user: 1}}, multi: false", false),
-        ("{$set: {username: 1}}, multi: true", false),
-        ("[{$set: {at: '$user'}}], multi: true", false),
+fn one_write_of_a_key_rules_it_out() {
+    const FORBIDDEN: &str = "but it forbids 1 of the observed writes.";
+    for (update, end) in [
+        ("{$set: {user: 1}}, multi: true", FORBIDDEN),
+        ("{$rename: {owner: 'user'}}, multi: true", FORBIDDEN),
+        ("[{$unset: ['at', 'user']}], multi: true", FORBIDDEN),
+        ("[{$replaceWith: '$old'}], multi: true", FORBIDDEN),
+        ("{$push: {user: 1}}", FORBIDDEN),
+        ("{$set: {user: [1]}}", FORBIDDEN),
+        ("{$set: {user: 1}}, multi: false", "but 1 of the observed writes set it."),
+        ("{$set: {username: 1}}, multi: true", TO_USER),
+        ("[{$set: {at: '$user'}}], multi: true", TO_USER),
     ] {
         let advice = advice(
             sharded_by("_id"),
             &[BY_USER, (1, &format!("{{update: 'c', updates: [{{q: {{}}, u: {update}}}]}}"))],
         );
-        let end = if is_forbidden { "but it forbids 1 of the observed writes." } else { TO_USER };
         assert!(advice.ends_with(end), "{update}: {advice}");
     }
 }
@@ -181,4 +181,26 @@ fn odd_names_are_quoted() {
         command_line::reshard("-a.b\n'", &doc! { "a": "hashed" }, false),
         r#"psdb reshard --key '{a: "hashed"}' -- $'-a.b\n\''"#
     );
+}
+
+#[test]
+fn a_placement_key_spreads_its_large_values() {
+    let layout = Layout { shards: 18, ..sharded_by("_id") };
+    let key = document::ShardKey::new(["tenant"]);
+    let tenant =
+        |tenant: Option<i32>| document::DocBuf::encode(&bson::doc! { "tenant": tenant }).expect("encodes");
+    let large = vec![key.hash(tenant(Some(0)).as_doc()).expect("is no array")];
+    let fit = |value, documents, in_use| {
+        let mut skew = skew::Skew::default();
+        (0..1_000)
+            .for_each(|n| skew.observe(&key, tenant(if n < documents { value } else { Some(n) }).as_doc()));
+        cost::fit(&layout, "tenant", (&skew, 1_000), in_use).ok()
+    };
+    assert_eq!(fit(Some(0), 80, None), Some(Vec::new()));
+    assert_eq!(fit(Some(0), 280, None), Some(large.clone()));
+    assert_eq!(fit(Some(0), 600, None), None);
+    assert_eq!(fit(None, 600, None), Some(Vec::new()));
+    assert_eq!(fit(Some(0), 120, Some(&[])), Some(Vec::new()));
+    assert_eq!(fit(Some(0), 280, Some(&[])), Some(large.clone()));
+    assert_eq!(fit(Some(0), 10, Some(&large)), Some(large.clone()));
 }

@@ -162,6 +162,8 @@ pub struct KeyAdvice {
     pub reason: String,
     /// The part of the scattered operations that it sends to one shard.
     pub targeted_percent: u32,
+    /// The hashes of the values that are too large for one shard.
+    pub spread: Vec<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

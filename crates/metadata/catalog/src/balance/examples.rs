@@ -296,7 +296,7 @@ fn under_a_placement_key_one_reshard_does_all_merges_if_that_pays() {
         let mut cluster = Cluster::new(1, &[None]).with_shards(&vec![nodes(&[1]); 4]);
         cluster.loads.values_mut().zip(sizes).for_each(|(load, bytes)| load.bytes = bytes);
         cluster.change_record(base::CollectionId(1), |record| {
-            let key = crate::record::key_names(Some("user"), base::Epoch(1));
+            let key = Vec::from(document::ShardKey::placing_by("user", base::Epoch(1)));
             (record.shard_key, record.shards_min) = (key.clone(), shards_min);
             record.key_choice = Some(crate::KeyChoice { key, is_pinned, ..Default::default() });
         });

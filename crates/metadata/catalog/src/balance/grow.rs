@@ -191,6 +191,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
                 collection: self.record.id,
                 split,
                 key: advice.map(|advice| (advice.path.clone(), advice.reason.clone())),
+                spread: advice.map(|advice| advice.spread.clone()).unwrap_or_default(),
             },
             reason: format!(
                 "{strain}, while {idle} of the CPU time is idle: it is split into {shards} shards{by_key}"

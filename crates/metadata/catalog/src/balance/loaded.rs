@@ -202,8 +202,12 @@ impl Rig {
             catalog.active().map(|record| (record.id, record.placement_key().map_or(self.work, |_| BY_ID)));
         self.cpu.observe(&catalog, reports, &work.collect(), ROUND);
         for question in self.cpu.questions() {
-            let advice =
-                KeyAdvice { path: "user".to_owned(), reason: "it pays".to_owned(), targeted_percent: 100 };
+            let advice = KeyAdvice {
+                path: "user".to_owned(),
+                reason: "it pays".to_owned(),
+                targeted_percent: 100,
+                spread: Vec::new(),
+            };
             self.cpu.answer(question, self.has_good_key.then_some(advice));
         }
         let resharding = self.copy_ends_s.keys().copied().collect();

@@ -5,12 +5,12 @@
 
 use base::{Code, CollectionId, Error, Result};
 use document::HashRange;
+use document::ShardKey;
 use storage::KvBatch;
 
 use super::drops::Occasion;
 use super::preconditions::{active_collection, moved_on};
 use super::reshard;
-use crate::record::key_names;
 use crate::state::put_collection;
 use crate::{Catalog, CollectionRecord, Failure, KeyChoice, LoadSplit, Reply, ReshardPhase, ReshardPlan};
 
@@ -20,7 +20,7 @@ pub(super) fn split_for_load(
     batch: &mut KvBatch,
     collection: CollectionId,
     split: &LoadSplit,
-    key: Option<&(String, String)>,
+    (key, spread): (Option<&(String, String)>, &[i64]),
     occasion: Occasion<'_>,
 ) -> Result<Reply> {
     let mut record = active_collection(catalog, collection)?;
@@ -33,7 +33,9 @@ pub(super) fn split_for_load(
             return Err(moved_on("another key was chosen"));
         }
         record.key_choice = Some(KeyChoice {
-            key: key_names(Some(path), record.shard_map.epoch.next()),
+            key: ShardKey::placing_by(path, record.shard_map.epoch.next())
+                .spreading(spread.iter().map(|hash| hash.cast_unsigned()))
+                .into(),
             reason: reason.clone(),
             at_ms: occasion.time.millis(),
             number: record.key_choice.as_ref().map_or(0, |last| last.number).saturating_add(1),

@@ -8,7 +8,7 @@ use document::ShardKey;
 use storage::KvBatch;
 
 use super::preconditions::{active_collection, moved_on};
-use crate::record::key_names;
+use crate::record::renewed_key;
 use crate::state::put_collection;
 use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyChoice, Reply, Reshard, ReshardPlan};
 
@@ -44,9 +44,12 @@ pub(super) fn choose_key(
     }
     let may_revert = record.has_settled_placement()
         || record.pending_key().is_some() && last.is_some_and(|last| last.may_revert);
-    let key = match record.has_settled_placement() && record.placement_key() == choice.path() {
+    let next = record.shard_map.epoch.next();
+    let chosen =
+        if choice.path().is_some() { renewed_key(&choice.key, next) } else { ShardKey::on_id().into() };
+    let key = match record.has_settled_placement() && renewed_key(&record.shard_key, next) == chosen {
         true => record.shard_key.clone(),
-        false => key_names(choice.path(), record.shard_map.epoch.next()),
+        false => chosen,
     };
     let is_derived = record.ids_to_derive(&key).is_some();
     if choice.path().is_some() && record.placed_ids().is_none() && !is_derived {
@@ -130,7 +133,7 @@ mod tests {
             let command = Command::ChooseKey { collection: record.id, choice, key_seen: Some(seen) };
             run(&mut catalog, &command).map(drop).map_err(|error| error.code)
         };
-        assert_eq!(choose(key_names(Some("town"), base::Epoch(1))), Err(Code::WRITE_CONFLICT));
+        assert_eq!(choose(ShardKey::placing_by("town", base::Epoch(1)).into()), Err(Code::WRITE_CONFLICT));
         assert_eq!(choose(record.shard_key.clone()), Ok(()));
     }
 }

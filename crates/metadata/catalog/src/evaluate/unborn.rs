@@ -107,7 +107,6 @@ mod tests {
 
     use super::super::tests::{create, facts, founded_by, run};
     use super::*;
-    use crate::record::key_names;
     use crate::{Command, IndexState, KeyChoice, ReshardStep};
 
     fn record(catalog: &Catalog) -> CollectionRecord {
@@ -194,7 +193,11 @@ mod tests {
         let mut catalog = splitting(SUPPORTED, true);
         finish(&mut catalog);
         let before = record(&catalog);
-        let choice = KeyChoice { key: key_names(Some("user"), Epoch(0)), number: 1, ..KeyChoice::default() };
+        let choice = KeyChoice {
+            key: document::ShardKey::placing_by("user", Epoch(0)).into(),
+            number: 1,
+            ..KeyChoice::default()
+        };
         run(&mut catalog, &Command::ChooseKey { collection: before.id, choice, key_seen: None })
             .expect("chosen");
         let plan = ReshardPlan::of_pending_key(&record(&catalog)).expect("no index is awaited");

@@ -36,9 +36,9 @@ impl KeyChoice {
     }
 }
 
-/// The names of the placement key on a path, or else of the key `_id`.
-pub(crate) fn key_names(path: Option<&str>, generation: Epoch) -> Vec<String> {
-    path.map_or_else(ShardKey::on_id, |path| ShardKey::placing_by(path, generation)).into()
+/// The names of a key in another generation. Those of `_id` stay the same.
+pub(crate) fn renewed_key(names: &[String], generation: Epoch) -> Vec<String> {
+    ShardKey::of_names(names).renewed(generation).into()
 }
 
 impl CollectionRecord {
@@ -198,9 +198,10 @@ impl ReshardPlan {
             self.targets.extend(others.map(|shard| shard.hashes));
             self.targets.sort_by_key(|hashes| hashes.first);
             self.sources = shards.iter().map(|shard| shard.shard).collect();
-            let path =
-                record.placement_key().filter(|_| record.has_settled_placement() && self.targets.len() > 1);
-            self.shard_key = key_names(path, record.shard_map.epoch.next());
+            self.shard_key = match record.has_settled_placement() && self.targets.len() > 1 {
+                true => renewed_key(&record.shard_key, record.shard_map.epoch.next()),
+                false => ShardKey::on_id().into(),
+            };
         }
     }
 

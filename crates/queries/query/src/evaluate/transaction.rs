@@ -272,6 +272,7 @@ impl Step<'_> {
                 others: others.clone(),
             }));
             scratch.events.origin = Origin::Anchor;
+            mark_commit(&mut scratch, !others.is_empty(), None);
             let record = self.remember_commit(&mut scratch, id)?;
             let reply = ShardReply::Decided(Decision::Committed(time));
             return Ok(Evaluation { record, ..scratch.finish_with(self.state, new, reply) });
@@ -288,6 +289,12 @@ impl Step<'_> {
         }
         let own = Some((id.session, remembered.own, remembered.all_taken));
         let retried = commits.and_then(|(_, changes)| changes.retried.as_ref());
+        if let Some((others, changes)) = commits {
+            let written = changes.documents.iter().filter(|change| change.is_written());
+            if written.take(2).count() > usize::from(others.is_empty()) {
+                mark_commit(&mut scratch, !others.is_empty(), retried);
+            }
+        }
         let record = match retried {
             // The session of such a transaction is never used again.
             Some(retried) => self.remember(&mut scratch, retried)?,
@@ -437,6 +444,11 @@ impl Step<'_> {
             if let Err(error) = split(put_prepared(self.state, &mut scratch, &changes, commit))? {
                 return Ok(Evaluation::refused(error));
             }
+            let writes =
+                changes.iter().any(DocumentChange::is_written) || self.state.prepared_area(id).is_some();
+            if writes {
+                mark_commit(&mut scratch, true, retried.as_ref());
+            }
             record = match &retried {
                 Some(retried) => self.remember(&mut scratch, retried)?,
                 None => self.remember_commit(&mut scratch, id)?,
@@ -528,6 +540,18 @@ impl Step<'_> {
         }
         Ok(Some((retried.session, remembered.own, remembered.all_taken)))
     }
+}
+
+/// Lets reads find out that they may have seen a part of the transaction (`docs/decisions/160-whole-reads.md`).
+fn mark_commit(scratch: &mut Scratch<'_>, is_spanning: bool, retried: Option<&Retried>) {
+    let mark = match retried.map(|retried| &retried.outcome) {
+        // No client expects the runs of an ordered bulk write to be atomic.
+        Some(RetriedOutcome::Inserted | RetriedOutcome::Each(_)) => return,
+        Some(RetriedOutcome::Updated(_) | RetriedOutcome::Upserted(..)) => encoding::MOVE_MARK,
+        None if is_spanning => encoding::SPANNING_COMMIT_MARK,
+        None => encoding::COMMIT_MARK,
+    };
+    scratch.set(&Bytes::from_static(mark), None);
 }
 
 fn add_outcomes(record: &mut RetryRecord, retried: &Retried) {

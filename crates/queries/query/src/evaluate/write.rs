@@ -523,6 +523,9 @@ impl Writer<'_> {
             let mut is_here = true;
             if let Some(new) = &new {
                 check_updated(key, new)?;
+                if may_change_owner && walk.is_some() {
+                    self.check_keeps_key(&old, new)?;
+                }
                 if may_change_owner && self.leaves(new, walk.is_some())? {
                     self.maintainer.remove(scratch, key, &old)?;
                     scratch.events.delete(self.maintainer.state, &old);
@@ -597,6 +600,13 @@ impl Writer<'_> {
         !state.owns_everything() && state.shard_key.paths().iter().any(|path| update.touches(path))
     }
 
+    /// Fails with `InvalidOptions` (72) if an update of many documents changes the shard key of one. That it would stay in its shard is
+    /// no excuse, since a split changes that.
+    fn check_keeps_key(&self, old: &DocBuf, new: &DocBuf) -> base::Result<()> {
+        let key = &self.maintainer.state.shard_key;
+        if key.hash(old.as_doc())? == key.hash(new.as_doc())? { Ok(()) } else { Err(many_keys_changed()) }
+    }
+
     /// Whether an updated or upserted document belongs to another shard. Fails with `WouldChangeOwningShard` (283) if it cannot be moved.
     fn leaves(&self, document: &DocBuf, is_multi: bool) -> base::Result<bool> {
         let state = self.maintainer.state;
@@ -604,8 +614,7 @@ impl Writer<'_> {
             return Ok(false);
         }
         if is_multi {
-            let message = "Multi-update operations are not allowed when updating the shard key field.";
-            return Err(Error::new(Code::INVALID_OPTIONS, message));
+            return Err(many_keys_changed());
         }
         if self.moves_documents {
             return Ok(true);
@@ -766,4 +775,11 @@ fn check_size_for_update(document: &DocBuf) -> base::Result<()> {
         return Err(Error::new(Code::OVERFLOW, message));
     }
     Ok(())
+}
+
+fn many_keys_changed() -> Error {
+    Error::new(
+        Code::INVALID_OPTIONS,
+        "Multi-update operations are not allowed when updating the shard key field.",
+    )
 }

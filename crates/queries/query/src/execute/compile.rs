@@ -19,6 +19,7 @@ use super::scan::{EntryOrders, Scan, Yield, is_exact};
 use super::search;
 use super::series::{Needs, measurements};
 use super::sort::{Fetch, Sort, SortOptions};
+use super::ties::SortTies;
 use super::trial::Trial;
 use crate::demand::Demand;
 use crate::index::Cover;
@@ -144,6 +145,11 @@ fn documents(
     if let Some(sort) = request.sort.as_ref().filter(|_| plan.sort_needed) {
         return sorted(plan, request, sort);
     }
+    if let Some(sort) = request.sort.as_ref().filter(|_| yields != Yield::Nothing && plan.sorts_ties(request))
+    {
+        let scan = Box::new(Scan::new(plan, request, Yield::Documents, 0, Vec::new()));
+        return Limit::tree(SortTies::tree(scan, sort, request), request.skip, request.limit);
+    }
     let mut scan = Scan::new(plan, request, yields, request.skip, Vec::new());
     if let Some(range) = partition {
         scan.source.restrict(range);
@@ -173,7 +179,7 @@ fn with_columns(
 
 fn sorted(plan: &Plan, request: &ReadRequest, sort: &Arc<SortSpec>) -> Tree<ShardContext> {
     let orders = entry_orders(plan, request);
-    let is_of_ranks = matches!(orders[..], [Some(_)]) && is_exact(&plan.access, request);
+    let is_of_ranks = are_ranks(&orders) && is_exact(&plan.access, request);
     let ends_early = plan
         .access
         .scans()
@@ -202,9 +208,15 @@ fn entry_orders(plan: &Plan, request: &ReadRequest) -> EntryOrders {
     let Some(sort) = request.sort.as_ref().filter(|_| plan.sort_needed && request.limit.is_some()) else {
         return Vec::new();
     };
-    let order =
-        |scan: &Arc<IndexAccess>| Some((Arc::clone(scan), scan.entry_order(sort, request.collation())?));
+    let order = |scan: &Arc<IndexAccess>| {
+        Some((Arc::clone(scan), scan.entry_order(sort, request.ties.as_ref(), request.collation())?))
+    };
     plan.access.scans().iter().map(order).collect()
+}
+
+/// Whether the entries of one scan tell the whole order of their documents.
+fn are_ranks(orders: &EntryOrders) -> bool {
+    matches!(&orders[..], [Some((_, order))] if order.is_complete())
 }
 
 fn reads_all(plan: &Plan, request: &ReadRequest) -> bool {
@@ -219,7 +231,7 @@ pub(crate) fn is_covered(plan: &Plan, request: &ReadRequest) -> bool {
         return false;
     }
     if plan.access.is_exact() && !plan.access.scans().iter().any(|scan| scan.is_on_id()) {
-        if matches!(entry_orders(plan, request)[..], [Some(_)]) {
+        if are_ranks(&entry_orders(plan, request)) {
             return false;
         }
         if !plan.sort_needed && request.demand == Demand::Number {

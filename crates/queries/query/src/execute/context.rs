@@ -87,7 +87,7 @@ pub(super) struct ShardContext {
 /// What a top-k tells the scan below it: a dynamic filter.
 #[derive(Default)]
 pub(super) struct TopBound {
-    /// No document with a greater sort key is needed. `None` until there are enough documents.
+    /// No document with a greater sort key is needed. It includes what orders ties. `None` until there are enough documents.
     pub(super) last_key: Option<Vec<u8>>,
     /// The key of the last document that is kept. Of those with `last_key`, none after it is needed.
     pub(super) last_document: Vec<u8>,
@@ -116,7 +116,9 @@ impl TopBound {
 
     #[inline]
     pub(super) fn excludes_tie(&self, sort_key: &[u8], document_key: &[u8]) -> bool {
-        self.last_key.as_deref() == Some(sort_key) && document_key > self.last_document.as_slice()
+        self.last_key
+            .as_deref()
+            .is_some_and(|last| (sort_key, document_key) > (last, &self.last_document[..]))
     }
 }
 

@@ -66,14 +66,14 @@ pub struct Found<'a> {
     pub document: DocBuf,
     /// Its key in the shard's keyspace.
     pub document_key: &'a [u8],
-    /// Its sort key, if the output is ranked. These never descend.
+    /// Its sort key with what orders its ties, if the output is ranked. These never descend.
     pub sort_key: &'a [u8],
     /// The key by which the read orders rows with equal sort keys, and in which direction.
     tie: (&'a [u8], Direction),
 }
 
 impl Found<'_> {
-    /// The key by which the router merges. Reads with equal plans then have the order that one read of all their shards would have.
+    /// The key by which the router merges. Reads with an order of ties, or with equal plans, then have the order that one read of all their shards would have.
     pub fn rank(&self) -> Bytes {
         let mut rank = [self.sort_key, self.tie.0].concat();
         if self.tie.1 == Direction::Reverse {
@@ -202,7 +202,7 @@ impl ShardRead {
                 (documents, bytes) = (documents + 1, bytes + document.bytes().len());
                 self.cx.counters.returned += 1;
                 let keys = last.insert(self.cx.keys.get(origin));
-                let tie = tie_of(&self.cx.plan, keys);
+                let tie = tie_of(&self.cx, keys);
                 take(Found { document, document_key: keys.document, sort_key: keys.sort, tie })?;
             }
             let Some(last) = last else { break };
@@ -303,7 +303,7 @@ impl ShardRead {
         Some(match (last.document, last.entry) {
             _ if self.is_blocking => return None,
             ([], _) => self.cx.request.after.clone(),
-            (key, _) if self.cx.plan.sort_needed => {
+            (key, _) if self.cx.plan.sort_needed || self.cx.plan.sorts_ties(&self.cx.request) => {
                 Position(Bookmark::Sort(Rank { sort_key: copy(last.sort), document_key: copy(key) }))
             }
             (key, []) | (_, key) => {
@@ -378,10 +378,13 @@ impl ShardRead {
 
 /// See [`Found::tie`].
 #[inline]
-fn tie_of<'a>(plan: &Plan, keys: &RowKeys<'a>) -> (&'a [u8], Direction) {
+fn tie_of<'a>(
+    ShardContext { plan, request, .. }: &ShardContext,
+    keys: &RowKeys<'a>,
+) -> (&'a [u8], Direction) {
     let scanned = if keys.entry.is_empty() { keys.document } else { keys.entry };
     match &plan.access {
-        _ if plan.sort_needed => (keys.document, Direction::Forward),
+        _ if plan.sort_needed || request.ties.is_some() => (keys.document, Direction::Forward),
         Access::Collection { direction, .. } => (scanned, *direction),
         Access::Index(scan) => (scanned, scan.direction),
         _ => (scanned, Direction::Forward),

@@ -12,6 +12,7 @@
 //! | `BucketScan` | the same without keys: as columns, or as the few rows that stand for a bucket |
 //! | `StoredCount` | instead of it, as many empty rows as the shard has documents |
 //! | `Sort`, `Fetch` | the documents in order. A top-k ranks index entries where it can, and fetches only the winners |
+//! | `SortTies` | the documents of a scan that provides their sort, with each group of ties in the order of the read |
 //! | `Limit` | what the skip and the limit leave |
 //! | `Trial` | the result of a tentative plan, or of the rival that has turned out to be cheaper |
 //! | `Annotate` | the rows with their metadata, and the sort keys by which the router merges them |
@@ -31,6 +32,7 @@ mod narrow;
 mod scan;
 mod search;
 mod sort;
+mod ties;
 mod limit;
 mod series;
 mod count;

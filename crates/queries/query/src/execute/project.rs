@@ -46,9 +46,11 @@ impl Operator<ShardContext> for Annotate {
             let mut batch = Batch::default();
             while let Some((row, keys)) = self.rows.pop() {
                 match cx.request.sort.as_ref().filter(|_| self.ranks && keys.sort.is_empty()) {
-                    Some(sort) => cx
-                        .keys
-                        .push(RowKeys { sort: &sort.key_by(row.as_doc(), cx.request.collation())?, ..keys }),
+                    Some(sort) => {
+                        let mut sort = sort.key_by(row.as_doc(), cx.request.collation())?;
+                        cx.request.extend_for_ties(&mut sort, row.as_doc(), keys.document);
+                        cx.keys.push(RowKeys { sort: &sort, ..keys });
+                    }
                     None => cx.keys.push(keys),
                 }
                 let metadata = self.search.as_ref().map(|search| search.metadata(row.as_doc(), cx.eval()));

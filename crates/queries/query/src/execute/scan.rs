@@ -253,13 +253,13 @@ impl Scan {
         let reached = &self.source.reached;
         let (entry, branch) = (reached.entry(), usize::from(reached.branch));
         if let Some(Some((access, order))) = self.orders.get(branch)
-            && order.sort_key(access, entry, &mut self.sort_key).is_some()
+            && let Some(length) = order.sort_key(access, entry, &mut self.sort_key)
         {
-            if cx.top.excludes(&self.sort_key) {
+            if cx.top.excludes(&self.sort_key[..length]) {
                 self.source.end_ordered();
                 return Ok(());
             }
-            if cx.top.excludes_tie(&self.sort_key, &reached.document_key) {
+            if order.is_complete() && cx.top.excludes_tie(&self.sort_key, &reached.document_key) {
                 return Ok(());
             }
             if self.rows.yields == Yield::Ranks {

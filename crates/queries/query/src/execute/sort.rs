@@ -1,7 +1,7 @@
 //! The sort of a read whose order no index provides. With a limit it is a top-k, and tells the scan which documents cannot win any more.
 //!
 //! Documents above the memory limit are written to temporary files. Always holds: documents with equal sort keys are returned in the
-//! order of their own keys, on every replica and with every plan. Another read can therefore continue after the last one.
+//! order of the read's ties, and then of their own keys. Another read can therefore continue after the last one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -64,9 +64,23 @@ struct PerValue {
 }
 
 /// A document with its rank.
-struct Sorted {
+pub(super) struct Sorted {
     rank: Rank,
     document: DocBuf,
+}
+
+impl Sorted {
+    pub(super) fn new(sort_key: Vec<u8>, document_key: &[u8], document: DocBuf) -> Sorted {
+        Sorted {
+            rank: Rank { sort_key: sort_key.into(), document_key: Bytes::copy_from_slice(document_key) },
+            document,
+        }
+    }
+
+    /// A sort that keeps this many documents.
+    pub(super) fn sort(keep: Option<u64>) -> ExternalSort<Sorted> {
+        ExternalSort::new("Executor error during find command", keep)
+    }
 }
 
 impl Sort {
@@ -90,7 +104,7 @@ impl Sort {
             }
             _ => None,
         };
-        let documents = ExternalSort::new("Executor error during find command", options.keep);
+        let documents = Sorted::sort(options.keep);
         Box::new(Sort {
             input: Input::new(input),
             spec: Arc::clone(spec),
@@ -119,18 +133,21 @@ impl Sort {
         }
         for number in 0..batch.len() {
             let (row, keys) = (batch.row(number), cx.keys.get(batch.origin(number)));
-            let sort_key = match keys.sort {
+            let mut sort_key = match keys.sort {
                 [] => cx.request.sort_key(&self.spec, row.as_doc())?,
                 known => known.to_vec(),
             };
             let is_beyond = self.documents.last_kept().is_some_and(|last| sort_key > last.rank.sort_key);
-            cx.top.is_exceeded = is_beyond && prunes_input;
+            // A known key may be beyond only among its ties, whose order the scan need not have.
+            cx.top.is_exceeded =
+                is_beyond && prunes_input && (keys.sort.is_empty() || cx.request.ties.is_none());
             if is_beyond {
                 continue;
             }
-            let rank =
-                Rank { sort_key: sort_key.into(), document_key: Bytes::copy_from_slice(keys.document) };
-            let sorted = Sorted { rank, document: row.into_owned().into_docbuf()? };
+            if keys.sort.is_empty() {
+                cx.request.extend_for_ties(&mut sort_key, row.as_doc(), keys.document);
+            }
+            let sorted = Sorted::new(sort_key, keys.document, row.into_owned().into_docbuf()?);
             let unplaced = match &mut self.per_value {
                 Some(per_value) => per_value.offer(sorted, cx.request.collation())?,
                 None => Some(sorted),
@@ -161,23 +178,24 @@ impl Sort {
         }
         Ok(())
     }
+}
 
-    fn drain(&mut self, cx: &mut ShardContext, wanted: usize) -> Result<(Batch, Flow)> {
-        cx.keys.clear();
-        let mut batch = Batch::default();
-        while cx.has_room(&batch, wanted) && cx.within_steps(cx.eval().step(SORT_STEPS))?.is_some() {
-            let Some(Sorted { rank, document }) = self.documents.next_item()? else {
-                return Ok((batch, Flow::Done));
-            };
-            cx.keys.push(RowKeys {
-                document: &rank.document_key,
-                sort: &rank.sort_key,
-                ..RowKeys::default()
-            });
-            batch.push(Row::Raw(document));
-        }
-        Ok((batch, Flow::More))
+/// The next documents of a finished sort.
+pub(super) fn drain(
+    documents: &mut ExternalSort<Sorted>,
+    cx: &mut ShardContext,
+    wanted: usize,
+) -> Result<(Batch, Flow)> {
+    cx.keys.clear();
+    let mut batch = Batch::default();
+    while cx.has_room(&batch, wanted) && cx.within_steps(cx.eval().step(SORT_STEPS))?.is_some() {
+        let Some(Sorted { rank, document }) = documents.next_item()? else {
+            return Ok((batch, Flow::Done));
+        };
+        cx.keys.push(RowKeys { document: &rank.document_key, sort: &rank.sort_key, ..RowKeys::default() });
+        batch.push(Row::Raw(document));
     }
+    Ok((batch, Flow::More))
 }
 
 impl Operator<ShardContext> for Sort {
@@ -194,7 +212,11 @@ impl Operator<ShardContext> for Sort {
                 }
             }
             self.is_finished = self.is_finished || self.documents.finish(cx.eval())? == Flow::Done;
-            Ok(if self.is_finished { self.drain(cx, wanted)? } else { (Batch::default(), Flow::More) })
+            Ok(if self.is_finished {
+                drain(&mut self.documents, cx, wanted)?
+            } else {
+                (Batch::default(), Flow::More)
+            })
         })
     }
 

@@ -596,7 +596,7 @@ fn is_exact(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool) -> 
 /// The direction in which the scan returns documents in the order of the sort. `None` if there is none. The first
 /// `constant` fields count as having a single value. With `sorts_arrays`, a whole field with arrays provides its order: the scan meets
 /// a document first at its least or greatest element, which is its sort key.
-fn sort_direction(
+pub(super) fn sort_direction(
     index: &ShardIndex,
     bounds: &[Bounds],
     constant: usize,

@@ -124,9 +124,15 @@ impl<'a> Goal<'a> {
         let best = accesses.iter().position(IndexAccess::is_of_one_key);
         let may_save_sort = !conditions.ors.is_empty()
             || accesses.iter().any(|access| access.provides_sort || access.orders_ranges);
-        if let Some(best) =
-            best.or_else(|| accesses.iter().position(|access| self.is_ideal(access, may_save_sort)))
-        {
+        let ideal = || {
+            let mut ideal =
+                (0..).zip(&accesses).filter(|(_, access)| self.is_ideal(access, may_save_sort)).peekable();
+            let (first, _) = *ideal.peek()?;
+            let with_ties =
+                (accesses.len() > 1).then(|| ideal.find(|(_, access)| !self.mixes_ties(access))).flatten();
+            Some(with_ties.map_or(first, |(position, _)| position))
+        };
+        if let Some(best) = best.or_else(ideal) {
             let best = accesses.remove(best);
             return Ok(finish(best, self.sort, accesses.into_iter().map(Access::of_index).collect()));
         }

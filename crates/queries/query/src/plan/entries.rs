@@ -9,7 +9,8 @@ use storage::kv::prefix_end;
 use storage::{Direction, KeyRange};
 
 use super::access::{IndexAccess, arrays_of, key_prefix};
-use crate::encoding::IndexEntry;
+use crate::encoding::{IndexEntry, TAG_DOCUMENT};
+use crate::ties::Ties;
 
 /// The number of rejected entries with the same first fields after which a seek is likely to be cheaper than more steps.
 const STEPS_BEFORE_JUMP: u32 = 8;
@@ -45,7 +46,11 @@ pub(crate) struct Jumps {
 
 /// How the sort key of a document is made of the parts of its entry.
 #[derive(Debug)]
-pub(crate) struct EntryOrder(Vec<OrderPart>);
+pub(crate) struct EntryOrder {
+    parts: Vec<OrderPart>,
+    /// The parts that order ties, and the direction of the documents' keys. `None` if the entries lack such a part.
+    ties: Option<(Vec<OrderPart>, Direction)>,
+}
 
 #[derive(Debug)]
 struct OrderPart {
@@ -125,7 +130,12 @@ impl IndexAccess {
     }
 
     /// How the entries give the sort keys of their documents. `None` if they do not.
-    pub(crate) fn entry_order(&self, sort: &SortSpec, collation: &Collation) -> Option<EntryOrder> {
+    pub(crate) fn entry_order(
+        &self,
+        sort: &SortSpec,
+        ties: Option<&Ties>,
+        collation: &Collation,
+    ) -> Option<EntryOrder> {
         let spec = &self.index.spec;
         if !self.is_plain() || self.is_on_id() || spec.options.collation() != collation {
             return None;
@@ -143,7 +153,12 @@ impl IndexAccess {
                 is_inverted: is_descending != (*direction == SortDirection::Descending),
             })
         };
-        sort.keys.iter().map(part).collect::<Option<_>>().map(EntryOrder)
+        let parts = |sort: &SortSpec| sort.keys.iter().map(part).collect::<Option<Vec<_>>>();
+        let ties = match ties {
+            Some(ties) => parts(&ties.further).map(|further| (further, ties.direction)),
+            None => Some((Vec::new(), Direction::Forward)),
+        };
+        Some(EntryOrder { parts: parts(sort)?, ties })
     }
 
     fn is_descending(&self, field: usize) -> bool {
@@ -156,23 +171,39 @@ impl IndexAccess {
 }
 
 impl EntryOrder {
-    /// Replaces `key` by the sort key of the entry's document. `None` if the entry's fields are malformed.
+    /// Whether its keys also order ties.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.ties.is_some()
+    }
+
+    /// Replaces `key` by the sort key of the entry's document. Returns its length without what orders ties. `None` if the entry's fields
+    /// are malformed.
     pub(crate) fn sort_key(
         &self,
         access: &IndexAccess,
         entry: IndexEntry<'_>,
         key: &mut Vec<u8>,
-    ) -> Option<()> {
+    ) -> Option<usize> {
+        let append = |parts: &[OrderPart], key: &mut Vec<u8>| {
+            for OrderPart { field, is_inverted } in parts {
+                let value = match field {
+                    Some(field) => access.field(*field, entry.fields)?.1,
+                    None => crate::encoding::without_suffix(entry.id),
+                };
+                let mask = if *is_inverted { 0xFF } else { 0 };
+                key.extend(value.iter().map(|byte| byte ^ mask));
+            }
+            Some(key.len())
+        };
         key.clear();
-        for OrderPart { field, is_inverted } in &self.0 {
-            let value = match field {
-                Some(field) => access.field(*field, entry.fields)?.1,
-                None => crate::encoding::without_suffix(entry.id),
-            };
-            let mask = if *is_inverted { 0xFF } else { 0 };
-            key.extend(value.iter().map(|byte| byte ^ mask));
+        let length = append(&self.parts, key)?;
+        if let Some((further, direction)) = &self.ties {
+            append(further, key)?;
+            if *direction == Direction::Reverse {
+                key.extend([TAG_DOCUMENT].iter().chain(entry.id).map(|byte| !byte));
+            }
         }
-        Some(())
+        Some(length)
     }
 }
 

@@ -24,6 +24,7 @@ mod series;
 mod shortcut;
 mod substitutes;
 mod suggestion;
+mod ties;
 mod unions;
 mod unusable;
 mod widening;
@@ -316,7 +317,9 @@ fn hinted(goal: Goal<'_>, hint: &Hint) -> Result<Plan, Failure> {
     }
     // The index on `_id` has two parts. The second one has the collection's collation.
     let differs = |index: &&ShardIndex| index.spec.options.collation() != request.collation();
-    let Some(index) = hinted.min_by_key(differs) else {
+    let of_shard_key =
+        || indexes.iter().copied().find(|index| hint.names_shard_key(&index.spec, &state.shard_key));
+    let Some(index) = hinted.min_by_key(differs).or_else(of_shard_key) else {
         return Err(Error::bad_value(
             "error processing query: planner returned error :: caused by :: hint provided does not correspond to an \
              existing index",

@@ -94,6 +94,12 @@ impl Goal<'_> {
                     let order = self.order_within_values(sort, path, direction);
                     let access = Some(IndexAccess::new(index, conditions, Some(&order)))
                         .filter(|access| access.provides_sort)?;
+                    let ties = self.request.ties.as_ref();
+                    let ties =
+                        ties.map(|ties| if self.wants_last() { ties.reversed() } else { ties.clone() });
+                    if ties.is_some_and(|ties| !access.orders_ties(&order, &ties, self.request.collation())) {
+                        return None;
+                    }
                     Some(IndexAccess { provides_sort: order == *sort && !self.wants_last(), ..access })
                 })?
             }
@@ -108,12 +114,9 @@ impl Goal<'_> {
     /// The order by the values at a path, in which the demanded document of each comes first.
     fn order_within_values(&self, sort: &SortSpec, path: &str, direction: SortDirection) -> SortSpec {
         let path = Path::parse(path);
-        let towards_demanded =
-            |(field, direction): &(Path, SortDirection)| match (self.wants_last(), direction) {
-                (false, direction) => (field.clone(), *direction),
-                (true, SortDirection::Ascending) => (field.clone(), SortDirection::Descending),
-                (true, SortDirection::Descending) => (field.clone(), SortDirection::Ascending),
-            };
+        let towards_demanded = |(field, direction): &(Path, SortDirection)| {
+            (field.clone(), if self.wants_last() { direction.reversed() } else { *direction })
+        };
         let others = sort.keys.iter().filter(|(field, _)| *field != path).map(towards_demanded);
         SortSpec { keys: std::iter::once((path.clone(), direction)).chain(others).collect() }
     }

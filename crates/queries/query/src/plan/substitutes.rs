@@ -82,6 +82,7 @@ impl Goal<'_> {
             (scan.provides_sort, scan.orders_ranges) == (chosen.provides_sort, chosen.orders_ranges)
                 && scan.index.spec.options.collation() == chosen.index.spec.options.collation()
                 && scan.bounded().eq(chosen.bounded())
+                && (self.mixes_ties(chosen) || !self.mixes_ties(scan))
         })
     }
 

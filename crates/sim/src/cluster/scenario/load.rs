@@ -93,7 +93,12 @@ async fn read_until_placed(fixture: &Fixture) -> Outcome {
 async fn advise(fixture: &Fixture, node: NodeId) -> Outcome {
     let answered = fixture.call(node, |router| async move {
         for (_, question) in router.key_questions() {
-            let advice = KeyAdvice { path: "user".to_owned(), reason: String::new(), targeted_percent: 100 };
+            let advice = KeyAdvice {
+                path: "user".to_owned(),
+                reason: String::new(),
+                targeted_percent: 100,
+                spread: Vec::new(),
+            };
             router.answer_key_question(question, Some(advice));
         }
         Ok(())

@@ -36,6 +36,7 @@ mod statements;
 mod streams;
 mod undo;
 mod vouches;
+mod whole_reads;
 mod witnesses;
 
 use std::sync::Arc;
@@ -44,7 +45,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use super::check;
-use crate::options::{AREA_BUGS, BIRTH_BUGS, CONTENTION_BUGS, SERIES_BUGS, STREAM_BUGS};
+use crate::options::{AREA_BUGS, BIRTH_BUGS, CONTENTION_BUGS, OVERLAP_BUGS, SERIES_BUGS, STREAM_BUGS};
 use crate::world::World;
 use fixture::Fixture;
 
@@ -206,6 +207,9 @@ const CONTENTION_SCENARIOS: &[(&str, Scenario)] = scenarios![
     vouches::the_router_has_just_got_its_vote,
 ];
 
+const OVERLAP_SCENARIOS: &[(&str, Scenario)] =
+    scenarios![whole_reads::coins_are_counted_in_two_shards, whole_reads::coins_are_counted_in_one_shard];
+
 const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![
     births::the_source_gets_another_primary_during_its_scan,
     births::a_builder_stays_away,
@@ -247,6 +251,7 @@ pub const COUNT: usize = SCENARIOS.len()
     + AREA_SCENARIOS.len()
     + BIRTH_SCENARIOS.len()
     + CONTENTION_SCENARIOS.len()
+    + OVERLAP_SCENARIOS.len()
     + SERIES_SCENARIOS.len()
     + SWAP_SCENARIOS.len();
 
@@ -263,10 +268,12 @@ pub(crate) async fn run(world: &Arc<World>) {
             .chain(SWAP_SCENARIOS)
             .chain(BIRTH_SCENARIOS)
             .chain(CONTENTION_SCENARIOS)
+            .chain(OVERLAP_SCENARIOS)
             .collect(),
         Some(replica::bugs::Bug::SwapUnchecked) => SWAP_SCENARIOS.iter().collect(),
         Some(bug) if BIRTH_BUGS.contains(&bug) => BIRTH_SCENARIOS.iter().collect(),
         Some(bug) if CONTENTION_BUGS.contains(&bug) => CONTENTION_SCENARIOS.iter().collect(),
+        Some(bug) if OVERLAP_BUGS.contains(&bug) => OVERLAP_SCENARIOS.iter().collect(),
         Some(bug) if SERIES_BUGS.contains(&bug) => SERIES_SCENARIOS.iter().collect(),
         Some(bug) if AREA_BUGS.contains(&bug) => AREA_SCENARIOS.iter().collect(),
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),

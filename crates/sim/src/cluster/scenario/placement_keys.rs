@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base::NodeId;
 use bson::{Bson, doc};
+use document::ShardKey;
 use router::command::{CursorReply, FindCommand, GetMoreCommand, ReadSpec, WriteStatement};
 use router::{CursorBackend, KeyRequest, OperationContext, ReadBackend, ShardingBackend};
 
@@ -19,8 +20,13 @@ const USERS: i32 = 8;
 type Model = BTreeMap<i32, Vec<i32>>;
 
 async fn place(fixture: &Fixture, path: &str) -> Outcome {
+    let large = (0..USERS).filter(|_| fixture.world.chance(15));
+    let spread = large
+        .filter_map(|user| ShardKey::new(["user"]).hash(encode(&doc! { "user": user }).as_doc()).ok())
+        .collect();
     let request = KeyRequest {
         namespace: namespace(NOTES),
+        spread,
         path: Some(path.to_owned()),
         reason: String::new(),
         is_pinned: true,

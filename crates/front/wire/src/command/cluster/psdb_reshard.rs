@@ -57,11 +57,26 @@ async fn run(call: &Call<'_>) -> Result<Reply> {
         backend.set_shard_count(cx, &namespace, count).await?;
     } else if let Some(path) = path {
         let (path, reason) = (Some(path.to_owned()), "an administrator has chosen that".to_owned());
-        backend.choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: true, judged: None }).await?;
+        backend
+            .choose_key(
+                cx,
+                KeyRequest { namespace, path, spread: Vec::new(), reason, is_pinned: true, judged: None },
+            )
+            .await?;
     } else if wanted("automaticKey") {
         let reason = "an administrator has left the choice to PSDB".to_owned();
         backend
-            .choose_key(cx, KeyRequest { namespace, path: None, reason, is_pinned: false, judged: None })
+            .choose_key(
+                cx,
+                KeyRequest {
+                    namespace,
+                    path: None,
+                    spread: Vec::new(),
+                    reason,
+                    is_pinned: false,
+                    judged: None,
+                },
+            )
             .await?;
     } else {
         backend.pause_reshard(cx, &namespace, wanted("pause")).await?;

@@ -101,6 +101,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<FindCommand> {
             demand: None,
             placed: None,
             explained: None,
+            ties: None,
             filter: call.document("filter"),
             sort: call.document("sort"),
             projection: call.document("projection"),

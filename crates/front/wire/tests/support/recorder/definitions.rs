@@ -232,7 +232,7 @@ impl ShardingBackend for Recorder {
     }
 
     fn key_candidates(&self) -> router::KeyCandidates {
-        router::KeyCandidates { records: self.key_candidates.lock().clone(), replicas: 3 }
+        router::KeyCandidates { records: self.key_candidates.lock().clone(), replicas: 3, may_spread: true }
     }
 
     fn explain_keys(&self) -> Vec<String> {

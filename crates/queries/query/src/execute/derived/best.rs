@@ -56,8 +56,9 @@ impl Best {
             let written = batch.take_written();
             cx.eval().step(written.len())?;
             for row in 0..written.len() {
-                let sort_key = cx.request.sort_key(&self.sort, written.row(row).as_doc())?;
+                let mut sort_key = cx.request.sort_key(&self.sort, written.row(row).as_doc())?;
                 let key = keys.key(matches.first + matches.rows[written.origin(row)])?;
+                cx.request.extend_for_ties(&mut sort_key, written.row(row).as_doc(), key);
                 if self
                     .last()
                     .is_none_or(|last| (&sort_key[..], key) < (&last.sort_key[..], &last.document_key[..]))

@@ -111,6 +111,9 @@ impl ColumnPlan {
         } else {
             Reading::Fetched
         };
+        if !matches!(reading, Reading::Fetched) {
+            request.tie_paths().for_each(|path| paths.add(path.parts(), Need::Whole));
+        }
         paths.iter().next()?;
         let is_probed = matches!(reading, Reading::Fetched) || limit.is_some() && !plan.sort_needed;
         let probed = if is_probed { (documents / 4).clamp(1, PROBED_MAX) } else { 0 };

@@ -1,0 +1,175 @@
+//! What becomes of a long join when a transaction is committed, and that a cursor keeps its view.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::limits::READ_VIEW_AGE_MS_MAX;
+use base::versions::SUPPORTED;
+use base::{Code, SessionId};
+use bson::{Bson, Document, doc};
+use catalog::{IndexSpec, KeyKind};
+use document::DocBuf;
+use router::command::{
+    AggregateCommand, CreateIndexesCommand, CursorReply, FindCommand, GetMoreCommand, ReadSpec, WriteCommand,
+    WriteStatement,
+};
+use router::read_time::{ReadAt, TransactionStatement};
+use router::{
+    CursorBackend, DefinitionBackend, OperationContext, ReadBackend, ShardRequest, ShardSelector,
+    ShardingBackend, TransactionBackend, WriteBackend,
+};
+
+use crate::repair::cluster::Cluster;
+use crate::support::{encode, insertion, matching, named, set, set_all, things, updating};
+
+const SUM: i32 = 299 * 300 / 2;
+
+/// Three nodes with 300 accounts.
+struct Bank {
+    cluster: Arc<Cluster>,
+    cx: OperationContext,
+}
+
+impl Bank {
+    async fn new(shards: u32) -> Bank {
+        let bank = Bank { cluster: Cluster::start(3, SUPPORTED).await, cx: OperationContext::default() };
+        let request = ShardRequest {
+            namespace: things(),
+            key: doc! { "k": 1 },
+            shards: Some(shards),
+            unique_ids: None,
+        };
+        bank.cluster.node(1).router().shard_collection(&bank.cx, request).await.expect("shards");
+        bank.write(&bank.cx, (0..300).map(|id| insertion(&doc! { "_id": id, "k": id, "n": id })).collect())
+            .await;
+        bank
+    }
+
+    async fn write(&self, cx: &OperationContext, statements: Vec<WriteStatement>) {
+        let reply = self.cluster.node(1).router().write(cx, WriteCommand::new(things(), statements)).await;
+        assert_eq!(reply.expect("writes").write_errors, []);
+        self.pass(1).await;
+    }
+
+    async fn pass(&self, seconds: u64) {
+        for _ in 0..seconds {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            self.cluster.node(1).router().announce_lasting_transactions();
+        }
+    }
+
+    async fn transfer(&self, number: i64) {
+        let cx = |starts| OperationContext {
+            session: Some(SessionId([1; 16])),
+            at: ReadAt::Transaction(TransactionStatement { number, starts }),
+            ..OperationContext::default()
+        };
+        let add = |k: i32, n: i32| updating(set(doc! { "k": k }, doc! { "$inc": { "n": n } }));
+        self.write(&cx(true), vec![add(0, 5), add(299, -5)]).await;
+        self.cluster.node(1).router().commit_transaction(&cx(false), None).await.expect("commits");
+        self.pass(1).await;
+    }
+
+    async fn aggregate(&self, collection: &str, stages: Vec<Document>) -> CursorReply {
+        let (namespace, pipeline) = (named(collection), stages.into_iter().map(Bson::Document).collect());
+        let command =
+            AggregateCommand { namespace, pipeline, read: ReadSpec::default(), batch_size: Some(2) };
+        self.cluster.node(1).router().aggregate(&self.cx, command).await.expect("aggregates")
+    }
+
+    /// The balances in all batches.
+    async fn balances(&self, mut reply: CursorReply) -> Result<Vec<i32>, Code> {
+        let mut rows = std::mem::take(&mut reply.batch);
+        while let Some(cursor) = reply.cursor {
+            assert_eq!(reply.read_time, None);
+            let command = GetMoreCommand { cursor, namespace: reply.namespace, batch_size: Some(50) };
+            reply = self
+                .cluster
+                .node(1)
+                .router()
+                .get_more(&self.cx, command)
+                .await
+                .map_err(|error| error.code)?;
+            rows.append(&mut reply.batch);
+        }
+        Ok(rows.iter().map(DocBuf::to_document).map(|row| row.get_i32("n").expect("has one")).collect())
+    }
+
+    async fn sum(&self, reply: CursorReply) -> Result<i32, Code> {
+        Ok(self.balances(reply).await?.iter().sum())
+    }
+}
+
+/// Reads the first accounts, and all others only later.
+fn union() -> Vec<Document> {
+    let others = doc! { "coll": "things", "pipeline": [{ "$match": { "_id": { "$gt": 9 } } }] };
+    vec![doc! { "$match": { "_id": { "$lte": 9 } } }, doc! { "$unionWith": others }]
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_join_ends_at_the_first_transaction_and_later_ones_read_a_snapshot() {
+    for shards in [1, 12] {
+        let bank = Bank::new(shards).await;
+        let first = bank.aggregate("things", union()).await;
+        bank.transfer(1).await;
+        assert_eq!(bank.sum(first).await, Err(Code::QUERY_PLAN_KILLED));
+
+        let second = bank.aggregate("things", union()).await;
+        bank.transfer(2).await;
+        bank.pass(150).await;
+        assert_eq!(bank.sum(second).await, Ok(SUM));
+
+        bank.aggregate("things", [union(), vec![doc! { "$merge": "copy" }]].concat()).await;
+        assert_eq!(bank.sum(bank.aggregate("copy", Vec::new()).await).await, Ok(SUM));
+
+        let third = bank.aggregate("things", union()).await;
+        bank.cluster
+            .node(1)
+            .router()
+            .split_shard(&bank.cx, &things(), &ShardSelector::Hash(0), 2)
+            .await
+            .expect("splits");
+        assert_eq!(bank.sum(third).await, Err(Code::QUERY_PLAN_KILLED));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_outside_of_transactions_and_splits_end_no_join() {
+    let bank = Bank::new(12).await;
+    let reply = bank.aggregate("things", union()).await;
+    bank.write(&bank.cx, (300..400).map(|id| insertion(&doc! { "_id": id, "k": id, "n": 0 })).collect())
+        .await;
+    bank.write(&bank.cx, vec![updating(set_all(doc! {}, doc! { "$set": { "seen": true } }))]).await;
+    for k in 20..25 {
+        bank.write(&bank.cx, vec![updating(set(doc! { "k": k }, doc! { "$set": { "k": -k } }))]).await;
+    }
+    bank.cluster
+        .node(1)
+        .router()
+        .split_shard(&bank.cx, &things(), &ShardSelector::Hash(0), 2)
+        .await
+        .expect("splits");
+    assert_eq!(bank.sum(reply).await, Ok(SUM));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_cursor_returns_each_document_once() {
+    for shards in [1, 12] {
+        let bank = Bank::new(shards).await;
+        let nodes = [1, 2, 3].map(|number| bank.cluster.node(number));
+        let indexes = vec![IndexSpec::new(vec![("n".to_owned(), KeyKind::Ascending)], false)];
+        nodes[0]
+            .router()
+            .create_indexes(&bank.cx, CreateIndexesCommand { namespace: things(), indexes })
+            .await
+            .expect("builds");
+        let read = ReadSpec { sort: Some(encode(&doc! { "n": 1 })), ..matching(doc! {}) };
+        let command = FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) };
+        let reply = nodes[0].router().find(&bank.cx, command).await.expect("finds");
+        bank.write(&bank.cx, vec![updating(set_all(doc! {}, doc! { "$mul": { "n": -1 } }))]).await;
+        let mut pinned = nodes.each_ref().map(|node| node.router().pinned_memory());
+        bank.pass(2 * READ_VIEW_AGE_MS_MAX / 1_000).await;
+        nodes.iter().zip(&mut pinned).for_each(|(node, pinned)| node.router().limit_pinned(pinned));
+        assert_eq!(bank.balances(reply).await, Ok(Vec::from_iter(0..300)));
+    }
+}
