@@ -152,16 +152,16 @@ async fn drop_indexes(client: &mut Client) {
     let world = &client.world;
     let file_of =
         |node| Some(format!("{node} keeps {}", world.node(node).segment_folder().names().ok()?.pop()?));
-    let routers = world.processes().into_iter().filter_map(|(_, process)| process.router());
-    let routers = Vec::from_iter(routers.map(|router| (Mutex::new(router.pinned_memory()), router)));
     let remaining = || {
-        // An abandoned cursor keeps its columns until it gives up its view, which a server checks in the background.
-        for (pinned, router) in &routers {
-            router.limit_pinned(&mut pinned.lock());
-        }
+        // An abandoned cursor keeps its columns until it expires, which a server checks in the background.
+        let routers = world.processes().into_iter().filter_map(|(_, process)| process.router());
+        routers.for_each(|router| router.expire_cursors());
         world.members().into_iter().find_map(file_of)
     };
-    if let Err(what) = check::await_none(check::RECOVERY_SECONDS_MAX, remaining).await {
+    if let Err(what) =
+        check::await_none(base::limits::CURSOR_IDLE_MS_MAX / 1_000 + check::RECOVERY_SECONDS_MAX, remaining)
+            .await
+    {
         world.violation(format!("the search indexes are dropped and the columns unused, but {what}"));
     }
 }
