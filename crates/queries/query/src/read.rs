@@ -166,13 +166,12 @@ impl ReadSpec {
 
     /// Gives the ties of its sort an order. It must have its collation by now.
     pub fn order_ties(&mut self, record: &CollectionRecord) {
-        let Some(sort) = self.sort.as_ref().map(DocBuf::as_doc) else { return };
-        let (filter, collation) = (
-            self.filter.as_ref().map(DocBuf::as_doc),
-            self.collation.as_ref().unwrap_or(Collation::simple()),
-        );
-        let grouped = self.demand.as_ref().and_then(Demand::path);
-        self.ties = SortedRead { sort, filter, collation, grouped }.ties(record);
+        let Some(sort) = self.sort.as_ref().map(DocBuf::as_raw) else { return };
+        let (filter, grouped) =
+            (self.filter.as_ref().map(DocBuf::as_raw), self.demand.as_ref().and_then(Demand::path));
+        let read =
+            SortedRead::new(sort, filter, self.collation.as_ref().unwrap_or(Collation::simple()), grouped);
+        self.ties = read.and_then(|read| read.ties(record));
     }
 
     /// The values of `let`, parsed, and the collation.

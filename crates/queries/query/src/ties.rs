@@ -9,7 +9,7 @@ use base::Result;
 use catalog::{CollectionRecord, IndexSpec, IndexState};
 use document::number::Number;
 use document::sort::{SortDirection, SortSpec};
-use document::{Collation, DocBuf, DocRef, Value};
+use document::{Collation, DocBuf, DocRef, RawDoc, Value};
 use minicbor::{Decode, Encode};
 use storage::Direction;
 
@@ -32,40 +32,65 @@ pub struct Ties {
     pub(crate) direction: Direction,
 }
 
-/// What the order of a read's ties depends on.
+/// What the order of a read's ties depends on. Every sorted read needs it, so its filter and its sort are decoded only once.
 pub(crate) struct SortedRead<'a> {
-    pub(crate) sort: DocRef<'a>,
-    pub(crate) filter: Option<DocRef<'a>>,
-    pub(crate) collation: &'a Collation,
-    /// The path by which the reader groups the documents, if it needs only one of each group.
-    pub(crate) grouped: Option<&'a str>,
+    /// Each path, and whether it descends.
+    sort: Vec<(&'a [u8], bool)>,
+    /// The paths that the filter has a condition on, and whether they have one value in all documents that the reader compares.
+    conditions: Vec<(&'a [u8], bool)>,
+    collation: &'a Collation,
 }
 
-impl SortedRead<'_> {
-    /// `None` if there are no ties, or if every plan sorts the documents itself.
-    pub(crate) fn ties(&self, record: &CollectionRecord) -> Option<TieSpec> {
-        let is_by_fields =
-            self.sort.iter().all(|(name, order)| !name.starts_with('$') && Number::of(&order).is_some());
-        let is_total = self.collation.is_simple() && self.sort.get("_id").is_some();
-        if self.sort.is_empty() || !is_by_fields || is_total || record.options.time_series.is_some() {
-            return None;
+impl<'a> SortedRead<'a> {
+    /// `None` if there are no ties, or if the sort is not by fields. The reader may need only one document for each value of `grouped`.
+    pub(crate) fn new(
+        sort: RawDoc<'a>,
+        filter: Option<RawDoc<'a>>,
+        collation: &'a Collation,
+        grouped: Option<&'a str>,
+    ) -> Option<SortedRead<'a>> {
+        let mut read =
+            SortedRead { sort: Vec::with_capacity(2), conditions: Vec::with_capacity(4), collation };
+        let mut fields = sort.iter();
+        while let Some(field) = fields.next_element() {
+            if field.name.starts_with(b"$") || field.name == b"_id" && collation.is_simple() {
+                return None;
+            }
+            read.sort.push((field.name, Number::of(&field.decode()?)?.compare(Number::Int(0)).is_lt()));
         }
+        read.conditions.extend(
+            grouped.filter(|path| find(&read.sort, path).is_none()).map(|path| (path.as_bytes(), true)),
+        );
+        filter.inspect(|filter| read.add_conditions(*filter));
+        (!read.sort.is_empty()).then_some(read)
+    }
+
+    /// Adds the conditions that every match of a filter meets.
+    fn add_conditions(&mut self, filter: RawDoc<'a>) {
+        let mut fields = filter.iter();
+        while let Some(field) = fields.next_element() {
+            match field.decode() {
+                Some(Value::Array(all)) if field.name == b"$and" => {
+                    for part in all.iter() {
+                        if let Value::Document(DocRef::Raw(part)) = part {
+                            self.add_conditions(part);
+                        }
+                    }
+                }
+                condition => self.conditions.push((field.name, condition.is_some_and(is_equality))),
+            }
+        }
+    }
+
+    /// `None` for a time series.
+    pub(crate) fn ties(&self, record: &CollectionRecord) -> Option<TieSpec> {
+        record.options.time_series.is_none().then_some(())?;
         // An implicit index comes and goes with a shard key.
-        let offered = record.indexes.iter().filter(|(index, state)| {
-            *state == IndexState::Ready && index.is_shown() && !index.options.hidden
-        });
+        let offered = record.indexes.iter().filter(|(_, state)| *state == IndexState::Ready);
         let scans = offered.filter_map(|(index, _)| Some((index, self.scan_of(index)?)));
-        let best = scans.min_by_key(|(index, _)| {
-            let filtered =
-                index.key.iter().filter(|(path, _)| self.condition(path).is_some() || self.is_fixed(path));
-            let options = &index.options;
-            (
-                options.collation() != self.collation,
-                Reverse(filtered.count()),
-                options.partial_filter.is_some() || options.sparse,
-                index.key.len(),
-            )
-        });
+        let best = scans
+            .filter(|(index, _)| index.is_shown() && !index.options.hidden)
+            .reduce(|best, next| std::cmp::min_by_key(best, next, |(index, _)| self.unlikeliness(index)));
         let Some((index, (sorted, is_reversed))) = best else { return Some(TieSpec::default()) };
         let mut further = index.key.iter().skip(sorted).filter(|(path, _)| !self.is_fixed(path)).peekable();
         let further = further.peek().is_some().then(|| {
@@ -77,20 +102,32 @@ impl SortedRead<'_> {
         Some(TieSpec { further: further.and_then(|further| DocBuf::encode(&further).ok()), is_reversed })
     }
 
+    /// Least for the index that a planner most likely chooses.
+    fn unlikeliness(&self, index: &IndexSpec) -> impl Ord + use<> {
+        let filtered = index.key.iter().filter(|(path, _)| find(&self.conditions, path).is_some());
+        let lacks_documents = index.options.partial_filter.is_some() || index.options.sparse;
+        (
+            index.options.collation() != self.collation,
+            Reverse(filtered.count()),
+            lacks_documents,
+            index.key.len(),
+        )
+    }
+
     /// If an index provides the sort: the number of its fields that this takes, and whether its scan is reversed.
     fn scan_of(&self, index: &IndexSpec) -> Option<(usize, bool)> {
         let (first, _) = index.key.first()?;
-        if self.sort.get(first).is_none() && !self.is_fixed(first) {
+        if find(&self.sort, first).is_none() && !self.is_fixed(first) {
             return None;
         }
         let (mut fields, mut is_reversed) = (index.key.iter(), None);
-        for (name, order) in self.sort.iter().filter(|(name, _)| !self.is_fixed(name)) {
-            let (_, kind) = fields
-                .find(|(path, _)| !self.is_fixed(path))
-                .filter(|(path, kind)| path == name && kind.is_ordered())?;
-            let descends = Number::of(&order)?.compare(Number::Int(0)).is_lt();
-            let differs = descends != (kind.direction() == SortDirection::Descending);
-            if *is_reversed.get_or_insert(differs) != differs {
+        for (name, descends) in self.sort.iter().filter(|(name, _)| !self.is_fixed(name)) {
+            let (path, kind) = fields.find(|(path, _)| !self.is_fixed(path))?;
+            let differs = *descends != (kind.direction() == SortDirection::Descending);
+            if path.as_bytes() != *name
+                || !kind.is_ordered()
+                || *is_reversed.get_or_insert(differs) != differs
+            {
                 return None;
             }
         }
@@ -101,25 +138,15 @@ impl SortedRead<'_> {
             .then_some((sorted, is_reversed.unwrap_or(false)))
     }
 
-    /// Whether a path has one value in all documents that the reader compares.
-    fn is_fixed(&self, path: &str) -> bool {
-        self.grouped == Some(path) && self.sort.get(path).is_none()
-            || self.condition(path).is_some_and(is_equality)
-    }
-
-    fn condition(&self, path: &str) -> Option<Value<'_>> {
-        condition_in(self.filter?, path)
+    fn is_fixed(&self, path: impl AsRef<[u8]>) -> bool {
+        find(&self.conditions, path) == Some(true)
     }
 }
 
-/// The first condition on a path that every match of a filter meets.
-fn condition_in<'a>(filter: DocRef<'a>, path: &str) -> Option<Value<'a>> {
-    filter.iter().find_map(|(name, value)| match value {
-        Value::Array(all) if name == "$and" => {
-            all.iter().find_map(|part| condition_in(part.as_document()?, path))
-        }
-        _ => (name == path).then_some(value),
-    })
+/// What a list first says of a path.
+#[inline]
+fn find(list: &[(&[u8], bool)], path: impl AsRef<[u8]>) -> Option<bool> {
+    list.iter().find(|(listed, _)| *listed == path.as_ref()).map(|(_, flag)| *flag)
 }
 
 fn is_equality(condition: Value<'_>) -> bool {

@@ -3,10 +3,11 @@
 //! Always holds: a linearizable read has every change that was acknowledged before. A change may be sent more than
 //! once, which the catalog's commands allow.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use base::versions::{ClusterVersion, Feature};
+use base::versions::{ClusterVersion, Feature, SUPPORTED};
 use base::{Code, Entropy, Error, HybridClock, LogIndex, NodeId, Result};
 use catalog::{Catalog, Command, Reply, SettingChange};
 use futures::TryFutureExt;
@@ -35,6 +36,8 @@ pub struct CatalogClient {
     peers: Arc<dyn Peers>,
     pub(super) clock: Arc<HybridClock>,
     entropy: Arc<dyn Entropy>,
+    /// Whether the cluster is known to have this program's version. No version ever falls.
+    is_upgraded: AtomicBool,
     /// Decides whether a new cluster may be used.
     pub use_check: OnceLock<UseCheck>,
 }
@@ -47,6 +50,7 @@ impl CatalogClient {
             peers: Arc::clone(&options.peers),
             clock: Arc::clone(options.host.clock()),
             entropy: Arc::clone(&options.entropy),
+            is_upgraded: AtomicBool::new(false),
             use_check: OnceLock::new(),
         }
     }
@@ -68,7 +72,11 @@ impl CatalogClient {
 
     /// Whether the cluster's version has a feature.
     pub fn has(&self, feature: Feature) -> bool {
-        self.version().has(feature)
+        self.is_upgraded.load(Ordering::Relaxed) || {
+            let version = self.version();
+            self.is_upgraded.fetch_or(version == SUPPORTED.max, Ordering::Relaxed);
+            version.has(feature)
+        }
     }
 
     /// Changes the catalog with a command that depends on the current catalog. If the catalog has changed before the

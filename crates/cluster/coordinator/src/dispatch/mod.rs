@@ -120,7 +120,7 @@ impl Dispatcher {
         record: &CollectionRecord,
     ) {
         for read in reads {
-            if read.sort.is_some() && self.cluster().catalog.version().has(Feature::TieOrder) {
+            if read.sort.is_some() && self.cluster().catalog.has(Feature::TieOrder) {
                 read.order_ties(record);
             }
         }
