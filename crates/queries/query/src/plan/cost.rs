@@ -227,8 +227,12 @@ impl<'a> Goal<'a> {
         };
         let fewest = estimates.iter().map(|(fetches, _)| *fetches).fold(f64::INFINITY, f64::min);
         let costs = (0..).zip(paths.iter().zip(&estimates)).filter(|(_, pair)| is_fit(pair));
-        let costs =
-            costs.map(|(position, (path, (fetches, _)))| (position, self.cost(path, *fetches, fewest)));
+        // Nothing tells how large a group of ties is, so a path that must sort one counts as read to its end, if another need not.
+        let mixes = |path: &Access| path.scans().iter().any(|scan| self.mixes_ties(scan));
+        let has_ties = self.limit.is_some() && paths.iter().any(|path| path.provides_sort() && !mixes(path));
+        let cost =
+            |path, fetches| if has_ties && mixes(path) { fetches } else { self.cost(path, fetches, fewest) };
+        let costs = costs.map(|(position, (path, (fetches, _)))| (position, cost(path, *fetches)));
         let best = costs.min_by(|(_, a), (_, b)| a.total_cmp(b)).map_or(0, |(position, _)| position);
         // The executor never gives up a sort, so a page is not sorted because of a short probe.
         let is_rash = self.limit.is_some()
@@ -252,6 +256,7 @@ impl<'a> Goal<'a> {
             other.provides_sort
                 && other.bounded_fields() >= scan.bounded_fields()
                 && shape(other) > shape(scan)
+                && (!self.mixes_ties(other) || self.mixes_ties(scan) || !scan.provides_sort)
         };
         self.limit.is_some_and(|limit| limit <= TENTATIVE_LIMIT_MAX)
             && paths.iter().any(|other| matches!(other, Access::Index(other) if is_better(other)))
