@@ -132,10 +132,13 @@ class Accounts:
         if found["count"] != self.count or not 0 <= found["n"] - self.increments <= self.unsafe_retries:
             raise RuntimeError(f"{self.count} documents and {self.increments} increments were acknowledged, but the collection has {found}.")
 
+    def user(self, key: int) -> int:
+        return key % self.users
+
     def values(self, session: Session, key: int) -> Values:
         return {
             b"id": int32(key),
-            b"us": int32(key % self.users),
+            b"us": int32(self.user(key)),
             b"address": b"%09d" % key,
             b"client_session": session.id,
             b"number": int64(next(session.numbers)),

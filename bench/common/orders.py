@@ -129,5 +129,5 @@ class Orders(Accounts):
 
     def read_newest(self, session: Session) -> Steps:
         key = next(self.keys)
-        reply = yield FIND_NEWEST % (self.values(session, key) | {b"us": int32(self.user(key))})
+        reply = yield FIND_NEWEST % self.values(session, key)
         self.check_reply(reply, list(range(key % self.users, self.count, self.users)[::-1][:NEWEST]))

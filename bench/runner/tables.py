@@ -371,6 +371,16 @@ def scaling(output: Output) -> Table:
     return dataclasses.replace(table, headlines=headline, plot=Path("target/figures/scaling/mix-1-grown/plot.svg"))
 
 
+@measured_by(
+    "growth --program {psdb} join --only grown --workloads tenants large-tenant busy-tenant --documents 120000 --until-settled",
+    prepared=NO_SLOW_LOG,
+    fits_in_memory=in_page_cache("64 MiB"),
+    minutes=16,
+)
+def tenants(output: Output) -> Table:
+    return selected(output, "operations a second", "the end against before", "shards at the end", "failed operations")
+
+
 @measured_by("growth --program {psdb} join --workloads hot idle on-off", prepared=NO_SLOW_LOG, fits_in_memory=in_page_cache("64 MiB"), minutes=40)
 def settling(output: Output) -> Table:
     return selected(output, "reshards", "moved replicas", "changes of a primary", "last change", "failed operations")

@@ -22,6 +22,8 @@ from .timeline import SILENT, SLOW
 
 # The smallest of 40 collections then has the orders of one user.
 DOCUMENTS_MIN = 4_000
+# Each tenant then has ten orders.
+TENANT_DOCUMENTS_MIN = 30_000
 # A median would hide these.
 SUMMED = (join.FAILED, new_key.ELECTIONS, SILENT, SLOW)
 CLUSTERS = ("grown", "by-hand", "baseline")
@@ -41,7 +43,7 @@ def parse_options() -> argparse.Namespace:
     add("--before", type=positive, default=90, metavar="SECONDS", help=f"of work before the joins {default}")
     add("--after", type=positive, default=600, metavar="SECONDS", help=f"of work after them {default}")
     add("--window", type=positive, default=60, metavar="SECONDS", help=f"a rate is the mean of so long a time {default}")
-    add("--until-settled", action="store_true", help="end mix, updates and skewed after a window in which the layout has not changed")
+    add("--until-settled", action="store_true", help="end a workload that can scale after a window in which the layout has not changed")
     add("--shrink", action="store_true", help="after these three, drain and remove the new nodes under a lower load")
     add("--control-group", type=Path, metavar="DIRECTORY", help="where the nodes' groups are created (default: in that of this process)")
     key = parts.add_parser("new-key", help="a collection with two shards for each node gets a placement key")
@@ -71,6 +73,8 @@ def check_join(parser: argparse.ArgumentParser, options: argparse.Namespace) -> 
         parser.error("--only baseline needs --baseline")
     if not REPLICAS_MAX <= small < large:
         parser.error(f"--nodes must begin with at least {REPLICAS_MAX}, and grow")
+    if options.documents < TENANT_DOCUMENTS_MIN and any(WORKLOADS[name].first_tenant for name in options.workloads):
+        parser.error(f"--documents must be at least {TENANT_DOCUMENTS_MIN} for tenants")
     if options.window > min(options.before, options.after):
         parser.error("--window must not be above --before or --after")
     if options.quota < PERCENT_MIN:

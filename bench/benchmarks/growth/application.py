@@ -19,6 +19,7 @@ from bench.common.accounts import (
     EMAIL,
     OPERATIONS,
     Accounts,
+    Operation,
     Session,
     Steps,
     check_result,
@@ -33,13 +34,24 @@ from tests.harness import Client
 # So many collections are drawn beforehand. A prime, so that each meets every step of the mix.
 DRAWS = 10_007
 TEMPLATE_NAME = COLLECTION.encode()
+TENANTS = 2_000
+KEY_DRAWS = 1 << 20
+OF_TENANTS = Operation("newest ten, and updates by `_id`", [Accounts.read_newest] * 7 + [Accounts.update_by_id] * 3)
+
+
+@dataclass(frozen=True)
+class FirstTenant:
+    """Its shares. The other tenants are equal."""
+
+    documents: float = 1 / TENANTS
+    requests: float = 1 / TENANTS
 
 
 @dataclass(frozen=True)
 class Workload:
     title: str
-    # A name in `OPERATIONS`.
-    operation: str = "mix"
+    operation: Operation = OPERATIONS["mix"]
+    first_tenant: FirstTenant | None = None
     collections: int = 1
     has_hot_document: bool = False
     # Whether the clients work, for each minute of a cycle.
@@ -56,9 +68,12 @@ class Workload:
 
 WORKLOADS = {
     "mix": Workload("the mix"),
-    "updates": Workload("updates by `_id`", "update-id"),
+    "updates": Workload("updates by `_id`", OPERATIONS["update-id"]),
     "skewed": Workload("40 collections", collections=40),
-    "hot": Workload("one hot document", "update-id", has_hot_document=True),
+    "tenants": Workload("equal tenants", OF_TENANTS, FirstTenant()),
+    "large-tenant": Workload("one has 28% of the documents", OF_TENANTS, FirstTenant(documents=0.28)),
+    "busy-tenant": Workload("and 28% of the requests", OF_TENANTS, FirstTenant(documents=0.28, requests=0.28)),
+    "hot": Workload("one hot document", OPERATIONS["update-id"], has_hot_document=True),
     "idle": Workload("idle", minutes=(False,)),
     "on-off": Workload("on and off", minutes=(True, False)),
 }
@@ -78,7 +93,7 @@ class OrderCollection(Accounts):
         return map(random.Random(1).randrange, itertools.repeat(1 if self.has_hot_document else self.count))
 
     def order(self, key: int, user: int) -> RawBSONDocument:
-        head = {"_id": key, "email": EMAIL.replace("<address>", f"{key:09}"), "user": user % self.users, "at": key, "n": 0}
+        head = {"_id": key, "email": EMAIL.replace("<address>", f"{key:09}"), "user": self.user(user), "at": key, "n": 0}
         body = bson.encode(head)[4:-1] + contents()[key % CONTENTS] + b"\0"
         return RawBSONDocument(int32(4 + len(body)) + body)
 
@@ -111,18 +126,37 @@ class OrderCollection(Accounts):
             raise RuntimeError(f"{sent}, but {self.collection.name} has {found}.")
 
 
+class TenantCollection(OrderCollection):
+    """Its users are tenants. It gets no inserts."""
+
+    def __init__(self, collection: Collection[Document], count: int, first: FirstTenant) -> None:
+        others = round(count * (1 - first.documents))
+        self.first, self.owners = first, [0] * (count - others) + [1 + number % (TENANTS - 1) for number in range(others)]
+        random.Random(1).shuffle(self.owners)
+        super().__init__(collection, count, has_hot_document=False)
+
+    def draw(self, is_zipf: bool) -> Iterator[int]:
+        shares = (self.first.requests / self.first.documents, (1 - self.first.requests) / (1 - self.first.documents))
+        return itertools.cycle(random.Random(2).choices(range(self.count), [shares[owner > 0] for owner in self.owners], k=KEY_DRAWS))
+
+    def user(self, key: int) -> int:
+        return self.owners[key]
+
+
 class Application:
     """Loads and sizes both follow Zipf's law, in unrelated orders."""
 
     def __init__(self, client: Client, workload: Workload, documents: int) -> None:
         draw, weights = random.Random(1), [1 / rank for rank in range(1, workload.collections + 1)]
         self.load_shares = [weight / sum(weights) for weight in weights]
-        self.collections = [
-            OrderCollection(client[DATABASE][f"orders{number:02}"], round(documents * share), workload.has_hot_document)
-            for number, share in enumerate(draw.sample(self.load_shares, len(weights)))
-        ]
+
+        def orders(number: int, count: int) -> OrderCollection:
+            collection, first = client[DATABASE][f"orders{number:02}"], workload.first_tenant
+            return TenantCollection(collection, count, first) if first else OrderCollection(collection, count, workload.has_hot_document)
+
+        self.collections = [orders(number, round(documents * share)) for number, share in enumerate(draw.sample(self.load_shares, len(weights)))]
         self.targets = itertools.cycle(draw.choices(self.collections, weights, k=DRAWS))
-        self.actions = OPERATIONS[workload.operation].schedule()
+        self.actions = workload.operation.schedule()
 
     def next_operation(self, session: Session) -> Steps:
         return next(self.actions)(next(self.targets), session)

@@ -10,6 +10,7 @@ import statistics
 from collections.abc import Iterator
 
 from bench.benchmarks.disks.server import Figures
+from bench.common.accounts import Accounts
 from bench.common.quotas import quotas
 from bench.common.rounds import ratio
 
@@ -35,7 +36,7 @@ def running(options: argparse.Namespace, workload: str, name: str, program: str,
         testbed.load(large if is_by_hand else small, WORKLOADS[workload])
         if is_by_hand:
             for namespace in testbed.split_by_hand():
-                if testbed.workload.operation == "mix":
+                if Accounts.read_newest in testbed.workload.operation.actions:
                     testbed.place_by_user(namespace)
             testbed.rest()
         with testbed.limited():

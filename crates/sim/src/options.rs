@@ -132,7 +132,8 @@ pub(crate) const CONTENTION_BUGS: [Bug; 17] = [
 ];
 
 /// The bugs of reads beside transactions.
-pub(crate) const OVERLAP_BUGS: [Bug; 2] = [Bug::OverlapIgnored, Bug::JoinOverlapIgnored];
+pub(crate) const OVERLAP_BUGS: [Bug; 4] =
+    [Bug::OverlapIgnored, Bug::JoinOverlapIgnored, Bug::NewerViewNotChecked, Bug::LagIgnored];
 
 /// The bugs that random operations by a unique key find.
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];

@@ -190,6 +190,16 @@ impl<C> Registry<C> {
         }
     }
 
+    /// Lets the idle time of these cursors begin again.
+    pub fn renew(&self, ids: &[CursorId], now: MonoTime) {
+        let mut slots = self.slots.lock();
+        for id in ids {
+            if let Some(Slot::Idle { since, .. }) = slots.by_id.get_mut(id) {
+                *since = now;
+            }
+        }
+    }
+
     /// Notes that a cursor is a change stream. It outlives its collection, to report the drop.
     pub fn add_watch(&self, id: CursorId, watch: Arc<Watch>) {
         let mut slots = self.slots.lock();

@@ -451,7 +451,9 @@ impl<'a> Copier<'a> {
             .announce_seal(self.collection, self.reshard.id, &self.source)
             .await;
         self.await_transactions().await?;
-        let last = self.last_changes().await?;
+        let mut last = self.last_changes().await?;
+        let marked = Copy::add_marks(self.source.read_internal().await?.0.as_ref(), &mut last);
+        self.copies.cluster.replicas.step(self.source.shard(), marked)?;
         self.send(last.pairs, Reached { complete: true, ..last.reached }).await?;
         let (collection, reshard) = (self.collection, self.reshard.id);
         if let Err(error) = self.await_second_copies(SECOND_COPY_WAIT).await {

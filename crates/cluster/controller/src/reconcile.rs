@@ -246,7 +246,8 @@ impl Reconciler {
 
     /// Removes this node's replicas of shards that a reshard has replaced, and of targets that never came into use.
     async fn drop_retired(&self, record: &CollectionRecord) -> Result<()> {
-        for placement in &record.retired {
+        for placement in record.retired.iter().filter(|own| !self.cluster.snapshots.needs_replaced(own.shard))
+        {
             self.end_witness(record, placement).await?;
             if let Some(replica) = self.archiver.replica_to_archive(record, placement) {
                 self.archiver.archive_log(record.id, replica);

@@ -67,7 +67,9 @@ fn round(cluster: &Cluster, catalog: &Catalog, indexed: &BTreeSet<CollectionId>)
         // Searches and `$listSearchIndexes` report a definition that cannot be parsed.
         for listed in record.search_indexes.iter().flat_map(SearchIndexRecord::parts) {
             let Ok((hash, definition)) = search.definition(catalog, record.id, &listed) else { continue };
-            wanted.extend(shards.iter().map(|shard| (*shard, hash)));
+            let replaced = record.retired.iter().map(|placement| placement.shard);
+            let still_read = replaced.filter(|shard| cluster.snapshots.needs_replaced(*shard));
+            wanted.extend(shards.iter().copied().chain(still_read).map(|shard| (shard, hash)));
             for replica in shards.iter().filter_map(|shard| cluster.host.shard(*shard)) {
                 let index = search.segments.index(replica.keyspace(), hash);
                 if cluster.replicas.is_leader(&replica) {

@@ -111,6 +111,7 @@ impl Coordinator {
     pub fn expire(&self, now: MonoTime) {
         self.dispatcher.forget_dropped();
         self.cursors.registry().expire(now);
+        self.dispatcher.renew_cursors();
         self.transactions.expire(now);
     }
 

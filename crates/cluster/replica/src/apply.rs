@@ -254,16 +254,12 @@ impl<M: StateMachine> Applier<M> {
         let held =
             next_state.as_ref().map(M::held_open).filter(|_| !self.context.has_bug(Bug::ClosedOverPrepared));
         let completes = |next| M::is_complete(next) && !M::is_complete(&self.published.state());
-        let pass = |milestone| shared.pass(milestone, self.context.options.clock.monotonic());
-        if next_state.as_ref().is_some_and(completes) {
-            pass(Milestone::Relocation);
+        let mut passed = [false; Milestone::ALL.len()];
+        passed[Milestone::Write as usize] = next_state.as_ref().is_some_and(completes);
+        batch.ops.iter().filter_map(|op| M::milestone(op.key())).for_each(|own| passed[own as usize] = true);
+        for milestone in Milestone::ALL.into_iter().filter(|own| passed[*own as usize]) {
+            shared.pass(milestone, self.context.options.clock.monotonic());
         }
-        batch
-            .ops
-            .iter()
-            .filter(|op| op.value().is_none())
-            .filter_map(|op| M::milestone(op.key()))
-            .for_each(pass);
         let changes = batch.ops.len();
         let batch = self.swap_delayed(batch);
         let change = || apply(self.context.options.store.as_ref(), shared.name, &batch, last);

@@ -310,6 +310,10 @@ bugs! {
     OverlapIgnored = "overlap-ignored",
     /// A join counts although a transaction of one shard was committed between its views of that shard.
     JoinOverlapIgnored = "join-overlap-ignored",
+    /// A cursor that has lost its view continues in a newer one, whatever has changed.
+    NewerViewNotChecked = "newer-view-not-checked",
+    /// A read counts as if its secondaries had all earlier transactions.
+    LagIgnored = "lag-ignored",
     /// A witness that leads offers its empty keyspace as a snapshot.
     WitnessOffersSnapshot = "witness-offers-snapshot",
     /// While a witness leads, reads are answered for it by the copy that it is catching up.

@@ -37,16 +37,23 @@ pub struct EvaluateContext {
 /// What a replica remembers the latest time of, so that a read can tell whether it has overlapped a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
-    /// It has got documents from elsewhere: it was opened, a reshard has filled it, or a document has changed its shard.
-    Relocation,
+    /// It has applied a transaction that takes one document to another shard.
+    Move,
     /// It has applied a transaction of this shard alone.
     Commit,
     /// It has applied its part of a transaction of several shards.
     SpanningCommit,
+    /// It has changed any document.
+    Write,
 }
 
-/// The latest time of each [`Milestone`], in their order.
-pub type Milestones = [Option<MonoTime>; 3];
+impl Milestone {
+    pub(crate) const ALL: [Milestone; 4] =
+        [Milestone::Move, Milestone::Commit, Milestone::SpanningCommit, Milestone::Write];
+}
+
+/// The latest time of each [`Milestone`], in their order. What a replica has got from elsewhere counts as applied when it arrives.
+pub type Milestones = [Option<MonoTime>; 4];
 
 /// The state machine of a Raft group.
 pub trait StateMachine: Sized + Send + 'static {
@@ -123,10 +130,13 @@ pub trait StateMachine: Sized + Send + 'static {
         true
     }
 
-    /// The milestone that the deletion of a key marks.
-    fn milestone(_deleted: &[u8]) -> Option<Milestone> {
+    /// The milestone that a change of a key marks.
+    fn milestone(_changed: &[u8]) -> Option<Milestone> {
         None
     }
+
+    /// The keys that mark a milestone, and stay in the store.
+    const MARKS: &[&[u8]] = &[];
 
     /// The published state in a keyspace that is being opened.
     fn load_state(view: &dyn View) -> storage::Result<Self::State>;

@@ -22,7 +22,7 @@ use crate::group::{Group, INITIAL_INDEX};
 use crate::handle::ReplicaHandle;
 use crate::host_context::{HostContext, try_flush};
 use crate::inbox::Inbox;
-use crate::machine::StateMachine;
+use crate::machine::{Milestone, StateMachine};
 use crate::membership::{Membership, stored_membership};
 use crate::owner::{Owner, OwnerOptions};
 use crate::retention::{KEPT_KEY, LogSizes};
@@ -226,7 +226,11 @@ fn open_named<M: StateMachine>(
     let shared =
         Arc::new(Shared::new(faults, commit, applied, state.term, membership.clone(), M::IS_WITNESS));
     shared.applied_time.raise(newest_time.to_u64());
-    shared.pass(crate::machine::Milestone::Relocation, context.options.clock.monotonic());
+    let now = context.options.clock.monotonic();
+    shared.pass(Milestone::Write, now);
+    for mark in M::MARKS {
+        view.get(mark)?.and(M::milestone(mark)).inspect(|milestone| shared.pass(*milestone, now));
+    }
     shared.members_since.raise(context.options.clock.now().to_u64());
     shared.appended.store(last.get(), std::sync::atomic::Ordering::SeqCst);
     context.trace(name.replica, || Event::Opened { term: state.term, commit, applied, last });

@@ -9,6 +9,7 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -25,6 +26,9 @@ const BRIEF_TIMES_MAX: usize = 4_096;
 const BRIEF_IDLE: Duration = Duration::from_secs(10);
 /// A read time that is still used at this age is pushed out later than others. Most transactions have ended by then.
 pub const LASTING_AGE: Duration = Duration::from_millis(250);
+
+/// A router renews a lasting read time more often than this.
+const IN_USE_FOR: Duration = Duration::from_secs(30);
 
 /// For how long a read time is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +142,22 @@ impl ReadTimes {
         Some((view, state.downcast().expect("all replicas of a shard have the same state machine")))
     }
 
+    /// The states that are kept of a shard for read times that are still in use, or too young to tell.
+    pub(crate) fn in_use<S: Any + Send + Sync>(
+        &self,
+        shard: ShardId,
+        now: MonoTime,
+    ) -> Vec<(Timestamp, Arc<S>)> {
+        let is_in_use = |open: &OpenTime| match open.used.since(open.opened) >= LASTING_AGE {
+            true => now.since(open.used) < IN_USE_FOR,
+            false => now.since(open.opened) < 4 * LASTING_AGE,
+        };
+        let open = self.open.lock();
+        let kept = open.iter().filter(|(_, open)| is_in_use(open));
+        kept.filter_map(|(time, open)| Some((*time, Arc::clone(&open.kept.get(&shard)?.1).downcast().ok()?)))
+            .collect()
+    }
+
     /// Forgets the states that were kept of a shard, because its replica is damaged.
     pub(crate) fn forget(&self, shard: ShardId) {
         let kept = Vec::from_iter(self.open.lock().values_mut().filter_map(|open| open.kept.remove(&shard)));
@@ -241,7 +261,7 @@ mod tests {
         times.hold(time(3), at(1));
         times.expire(at(4), KEPT_BYTES_MIN, false);
         times.renew(time(4), at(0));
-        times.keep(name.shard, time(0), time(9), &(view, std::sync::Arc::new(())));
+        times.keep(name.shard, time(0), time(9), &(view, Arc::new(())));
         let open = || [1, 2, 3, 4].map(|number| times.is_open(time(number)));
         times.close_while(|| open() == [true; 4]);
         assert_eq!(open(), [true, false, true, true]);

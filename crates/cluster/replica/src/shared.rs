@@ -86,7 +86,7 @@ pub(crate) struct Shared {
     /// At least as late as the time of every entry that the store has. It is raised before the store gets an entry.
     pub(crate) applied_time: Mark,
     /// Each [`Milestone`] in nanoseconds of the node's monotonic clock, plus one. It is raised before a view can show it.
-    milestones: [Mark; 3],
+    milestones: [Mark; 4],
     /// No entry after this index has a time up to this one, or ever gets one.
     pub(crate) closed: Mutex<(Timestamp, LogIndex)>,
     /// The node's clock when the membership last changed here, or when the replica was opened.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(30));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(31));
 
 /// The newest version of the last release.
 pub const LAST_RELEASE: ClusterVersion = ClusterVersion(26);
@@ -66,6 +66,10 @@ pub enum Feature {
     HiddenSnapshots,
     /// A placement key may name values that it spreads.
     SpreadValues,
+    /// A shard stores that it has had transactions.
+    StoredMarks,
+    /// A router keeps the cursors of shards open for as long as it needs them.
+    RenewedCursors,
 }
 
 impl Feature {
@@ -93,6 +97,7 @@ impl Feature {
             | Feature::TieOrder
             | Feature::HiddenSnapshots
             | Feature::SpreadValues => 30,
+            Feature::StoredMarks | Feature::RenewedCursors => 31,
         })
     }
 }

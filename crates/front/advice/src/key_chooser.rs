@@ -134,7 +134,7 @@ impl KeyChooser<'_> {
                     path,
                     spread: spread.unwrap_or_default(),
                     reason,
-                    is_pinned: false,
+                    is_pinned: is_pinned(record),
                     judged: Some(own.choice),
                 };
                 // One at a time, because each builds an index.
@@ -153,6 +153,11 @@ impl KeyChooser<'_> {
     ) -> Result<Verdict> {
         let now = self.0.clock.monotonic();
         match record.placement_key() {
+            Some(path) if is_pinned(record) => {
+                own.due = now + TRIAL;
+                let verdict = self.judge_key(cx, record, layout, path).await?;
+                return Ok(verdict.filter(|(key, _)| key.is_some()));
+            }
             // A busy collection has just lost nodes, and can least afford a copy. It keeps its key unless that causes more work.
             Some(_) if !can_gain && record.load_split.is_none() => {
                 return Ok(Some((None, "its nodes have all shards".to_owned())));
@@ -235,10 +240,13 @@ impl KeyChooser<'_> {
         let is_outgrown = record.shard_map.shards.iter().any(|shard| record.shard_map.is_narrow(shard));
         let (long, _) = self.0.workload(cx, Some(&record.namespace), LONG_S).await?;
         let patterns = patterns_of(&long, layout);
-        if let Some(loss) = Forecast::of(layout, &patterns, path).loss() {
+        if let Some(loss) = Forecast::of(layout, &patterns, path).loss().filter(|_| !is_pinned(record)) {
             return give_up(loss);
         }
-        if !is_outgrown && patterns.iter().all(|pattern| pattern.is_read) {
+        // An administrator's key may have had large values from the start.
+        let is_unexamined = is_pinned(record)
+            && age_of_choice(record, self.0.clock.wall_ms()) < Duration::from_secs(LONG_S.into());
+        if !is_outgrown && !is_unexamined && patterns.iter().all(|pattern| pattern.is_read) {
             return Ok(None);
         }
         let key = ShardKey::of_names(&record.shard_key);
@@ -311,6 +319,11 @@ impl KeyChooser<'_> {
     }
 }
 
+/// Whether an administrator has chosen the key. It is never given up.
+fn is_pinned(record: &CollectionRecord) -> bool {
+    record.key_choice.as_ref().is_some_and(|choice| choice.is_pinned)
+}
+
 /// How long a collection is left alone from now on.
 fn wait_of(record: &CollectionRecord, now_ms: i64) -> Duration {
     let Some(choice) = &record.key_choice else { return Duration::ZERO };
@@ -319,7 +332,12 @@ fn wait_of(record: &CollectionRecord, now_ms: i64) -> Duration {
     }
     let backoff =
         BACKOFF_MIN.saturating_mul(1 << (choice.number.saturating_sub(1) / 2).min(16)).min(BACKOFF_MAX);
-    backoff.saturating_sub(Duration::from_millis(now_ms.saturating_sub(choice.at_ms).max(0).unsigned_abs()))
+    backoff.saturating_sub(age_of_choice(record, now_ms))
+}
+
+fn age_of_choice(record: &CollectionRecord, now_ms: i64) -> Duration {
+    let at_ms = record.key_choice.as_ref().map_or(0, |choice| choice.at_ms);
+    Duration::from_millis(now_ms.saturating_sub(at_ms).max(0).unsigned_abs())
 }
 
 fn patterns_of(workload: &Workload, layout: &Layout) -> Vec<AccessPattern> {

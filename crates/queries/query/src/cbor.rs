@@ -20,14 +20,14 @@ fn check_document_key(key: &Bytes) -> Result<()> {
     }
 }
 
-/// Checks that this is the key of a document, of a retry record, or of what a placement key needs. No other keys of a shard are copied.
+/// Checks that this is the key of a document, of a retry record, of a mark, or of what a placement key needs. No other keys of a shard are copied.
 pub(crate) fn check_copied_key(key: &Bytes) -> Result<()> {
     match key.first() {
         Some(&TAG_RETRY) if parse_retry_key(key).is_ok() => Ok(()),
         Some(&TAG_RETRY) => {
             Err(Error::failed_to_parse(format!("{} bytes are not the key of a retry record", key.len())))
         }
-        _ if crate::placement_key::is_key(key) => Ok(()),
+        _ if crate::placement_key::is_key(key) || crate::encoding::MARKS.contains(&&key[..]) => Ok(()),
         _ => check_document_key(key),
     }
 }

@@ -250,6 +250,16 @@ impl Copy {
         Ok(piece)
     }
 
+    /// Adds the marks of the source's transactions to the last piece.
+    pub fn add_marks(view: &dyn View, piece: &mut Piece) -> Result<(), Failure> {
+        for mark in encoding::MARKS.map(Bytes::from_static) {
+            if let Some(value) = view.get(&mark)? {
+                piece.pairs.iter_mut().for_each(|pairs| pairs.add(&mark, Some(&value)));
+            }
+        }
+        Ok(())
+    }
+
     fn is_superseded(&self, key: &[u8], record: &[u8]) -> Result<bool, Failure> {
         let Some(newest) = self.newest.get(&encoding::parse_retry_key(key)?.session) else {
             return Ok(false);

@@ -66,13 +66,15 @@ pub const VACATED_TAGS: [u8; 10] = [
 pub const STATE_KEY: &[u8] = b"mstate";
 /// Key of the shard's open transactions, if its state does not contain them.
 pub const TRANSACTIONS_KEY: &[u8] = b"mtransactions";
-/// Keys that never have a value. An entry deletes one to tell every replica that it commits a transaction: of several documents in this
-/// shard alone, or of several shards.
+/// An entry writes one of these empty records to tell every replica that it commits a transaction: of several documents in this shard
+/// alone, or of several shards. A new replica and the target of a reshard get them too. Before cluster version 31, it deletes the key.
 pub const COMMIT_MARK: &[u8] = b"mcommit";
 /// See [`COMMIT_MARK`].
 pub const SPANNING_COMMIT_MARK: &[u8] = b"mspanning";
 /// The same for a transaction that only takes one document to another shard.
 pub const MOVE_MARK: &[u8] = b"mmove";
+/// All of them.
+pub const MARKS: [&[u8]; 3] = [MOVE_MARK, COMMIT_MARK, SPANNING_COMMIT_MARK];
 /// Key of the count of documents and of their bytes.
 pub const COUNT_KEY: &[u8] = b"mcount";
 /// Key of the number of commands that have changed the buckets of a time series.

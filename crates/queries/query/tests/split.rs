@@ -144,7 +144,7 @@ fn shard_rows(exchange: &Exchange, documents: &[Document]) -> base::Result<Vec<(
     let request = exchange.read.parse(context()).expect("a valid read");
     let part = ShardStages::parse(&exchange.stages, &Variables::default()).expect("a shard can run it");
     let mut read = vec![Stage::Match(Filter::clone(&request.filter))];
-    read.extend(request.sort.as_deref().map(|spec| Stage::Sort { spec: SortSpec::clone(spec), limit: None }));
+    read.extend(request.sort.as_deref().map(|spec| Stage::sort(SortSpec::clone(spec))));
     read.extend(request.limit.map(|limit| Stage::Limit(request.skip + limit)));
     let found = sent(run_rows(&read, sent(documents.to_vec()))?);
     if exchange.merge != Merge::Sorted {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::Code;
+use base::{Code, Error};
 use bson::{Document, doc};
 use document::DocBuf;
 use futures::future::BoxFuture;
@@ -20,6 +20,11 @@ use crate::rpc::{CallFailure, call_router};
 const BATCH: u64 = 2;
 /// Timeout of a whole read, in milliseconds.
 const TIMEOUT_MS: u64 = 60_000;
+
+/// Whether a cursor has ended because it has lost a view or a snapshot, and its data has changed since.
+pub(super) fn has_lost_view(error: &Error) -> bool {
+    error.code == Code::QUERY_PLAN_KILLED && error.message.contains("because its data has changed")
+}
 
 impl Client {
     /// Reads the documents that are updated together.
@@ -50,7 +55,8 @@ impl Client {
     /// The sorted names of the documents that match the filter. `None` if the cursor was lost.
     async fn read_in_batches(&mut self, filter: Document) -> Option<Vec<String>> {
         let sort = self.world.chance(50).then(|| encode(&doc! { "_id": 1 }));
-        let is_slow = self.world.is_faulting.load(Ordering::SeqCst) && self.world.chance(50);
+        let is_faulting = self.world.is_faulting.load(Ordering::SeqCst);
+        let is_slow = is_faulting && self.world.chance(50);
         let (pause_ms, timeout_ms) = if is_slow { (1_500, TIMEOUT_MS) } else { (0, self.timeout_ms) };
         let world = self.world.clone();
         let read = |router: Arc<Router>| -> BoxFuture<'static, _> {
@@ -80,7 +86,8 @@ impl Client {
             }
             // The cursor was lost with its node.
             Err(CallFailure::Refused(error)) if error.code == Code::CURSOR_NOT_FOUND => None,
-            // A cursor outlasts only one change of a placement key (`docs/operate/SHARDING.md`).
+            Err(CallFailure::Refused(error)) if is_faulting && has_lost_view(&error) => None,
+            // Without its view, a cursor outlasts only one change of a placement key (`docs/decisions/095-placement-keys.md`).
             Err(CallFailure::Refused(error))
                 if error.code == Code::QUERY_PLAN_KILLED
                     && error.message.contains("placed anew twice")

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, Namespace, Result};
-use catalog::{Catalog, CollectionRecord, CollectionState, ReshardPhase};
+use catalog::{Catalog, CollectionRecord, CollectionState, ReshardPhase, ShardPlacement};
 use futures::FutureExt;
 use replica::bugs::Bug;
 
@@ -68,8 +68,8 @@ impl NameResolver {
         record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns does not exist: {namespace}")))
     }
 
-    /// The collection that a read is about. For a read at a time, it is the one that had the name then, with its current
-    /// shards.
+    /// The collection that a read is about. For a read at a time, it is the one that had the name then, with the shards of
+    /// [`as_of`].
     pub async fn collection_for(
         &self,
         cx: &OperationContext,
@@ -142,7 +142,7 @@ impl NameResolver {
             record.state == CollectionState::Active && record.namespace.database == namespace.database
         });
         match now {
-            Some(record) => Ok(Some(Arc::clone(record))),
+            Some(record) => Ok(Some(Arc::clone(as_of(at, record)))),
             None => Err(self.snapshots.not_kept(at.time, &format!("{namespace} was dropped since"))),
         }
     }
@@ -271,6 +271,27 @@ impl NameResolver {
             _ => error,
         }
     }
+}
+
+/// The record by which a snapshot finds its shards. After a reshard, that is the one of its time, for as long as the nodes keep the
+/// replaced shards ([`SnapshotReads::needs_replaced`]). A transaction may write, and so cannot use these.
+pub fn as_of<'r>(at: &'r ReadTime, now: &'r Arc<CollectionRecord>) -> &'r Arc<CollectionRecord> {
+    let is_kept = |old: &ShardPlacement| {
+        now.all_shards().any(|kept| kept.shard == old.shard && 2 * kept.replicas.len() > old.replicas.len())
+    };
+    let then = at.catalog.get().filter(|_| at.writes.is_none()).and_then(|then| then.collection(now.id));
+    then.filter(|then| {
+        then.shard_map.epoch != now.shard_map.epoch
+            && then.revision == now.revision
+            && !is_sealing(then)
+            && then.shard_map.shards.iter().all(is_kept)
+    })
+    .unwrap_or(now)
+}
+
+/// Whether some of its shards may be sealed, and the new ones not complete. A snapshot of that moment can read neither.
+pub fn is_sealing(record: &CollectionRecord) -> bool {
+    record.reshard.as_ref().is_some_and(|reshard| reshard.phase == ReshardPhase::Sealing)
 }
 
 /// Whether it has many shards, and all of them are being sealed.

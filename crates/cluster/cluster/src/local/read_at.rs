@@ -11,6 +11,7 @@ use base::limits::READ_TIME_IDLE_MS_MAX;
 use base::{Code, Error, HybridClock, LogIndex, NodeId, Result, ShardId, Timestamp};
 use catalog::Catalog;
 use futures::FutureExt;
+use query::state::ShardState;
 use replica::bugs::Bug;
 use replica::{Lifetime, ReadView, ReplicaHandle, StateMachine};
 
@@ -149,6 +150,18 @@ impl SnapshotReads {
     pub async fn catalog_at<'t>(&self, cx: &OperationContext, at: &'t ReadTime) -> Result<&'t Arc<Catalog>> {
         let attempt = || async move { Ok(self.read_at(cx, &self.catalog.replica(), at).await?.1) };
         at.catalog.get_or_try_init(|| self.catalog.retry(cx, attempt).boxed()).await
+    }
+
+    /// Whether a snapshot from before a reshard may still read this node's replica of a shard that was replaced. It does not
+    /// hold up a drain or an erasure, and gives way to a lack of disk space.
+    pub fn needs_replaced(&self, shard: ShardId) -> bool {
+        let (Some(replica), catalog) = (self.host.shard(shard), self.catalog.copy()) else { return false };
+        let is_read = |(time, state): &(Timestamp, Arc<ShardState>)| {
+            state.serves() && !catalog.forgotten().refuses_snapshot(state.collection, *time)
+        };
+        replica.past_in_use().iter().any(is_read)
+            && catalog.node(self.node).is_some_and(|node| node.takes_replicas())
+            && self.host.disk().allows(storage::Purpose::Background)
     }
 
     /// The error if a state is not there any more, or never was.

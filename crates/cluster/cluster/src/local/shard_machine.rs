@@ -8,7 +8,7 @@ use base::{CollectionId, Epoch, Timestamp};
 use bytes::Bytes;
 use query::encoding::{
     COMMIT_MARK, MOVE_MARK, SPANNING_COMMIT_MARK, STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX,
-    TAG_PREPARED, TAG_RETRY, TAG_SOURCE, TAG_STAGED, VACATED_TAGS, check_value, document_range,
+    TAG_LOOSE, TAG_PREPARED, TAG_RETRY, TAG_SOURCE, TAG_STAGED, VACATED_TAGS, check_value, document_range,
 };
 use query::evaluate::{EvaluationBug, Evaluator, ProbeReply, Reader, ShardCommand, ShardReply, WriteContext};
 use query::staged::Area;
@@ -120,9 +120,13 @@ impl StateMachine for ShardMachine {
         state.receiving.is_empty()
     }
 
-    fn milestone(deleted: &[u8]) -> Option<Milestone> {
-        match deleted {
-            MOVE_MARK => Some(Milestone::Relocation),
+    const MARKS: &[&[u8]] = &query::encoding::MARKS;
+
+    #[inline]
+    fn milestone(changed: &[u8]) -> Option<Milestone> {
+        match changed {
+            [TAG_DOCUMENT | TAG_LOOSE, ..] => Some(Milestone::Write),
+            MOVE_MARK => Some(Milestone::Move),
             COMMIT_MARK => Some(Milestone::Commit),
             SPANNING_COMMIT_MARK => Some(Milestone::SpanningCommit),
             _ => None,

@@ -207,6 +207,9 @@ pub enum PeerRequest {
     /// Waits until an entry is committed that the node has vouched for.
     #[n(130)]
     AwaitCommit(#[n(0)] ShardId, #[n(1)] replica::EntryId),
+    /// Says that the sender still needs these cursors of shards.
+    #[n(140)]
+    RenewCursors(#[cbor(n(0), decode_with = "decode_for_each_operation")] Vec<CursorId>),
 }
 
 /// An operation with its context.

@@ -33,7 +33,7 @@ pub struct KeyRequest {
 /// The collections for which PSDB may choose a key right now.
 #[derive(Default)]
 pub struct KeyCandidates {
-    /// None has a key of its user's, or is being resharded.
+    /// None has a shard key, or is being resharded. If an administrator has chosen its placement key, only its large values may be chosen.
     pub records: Vec<Arc<CollectionRecord>>,
     /// The number of replicas of a shard.
     pub replicas: usize,
@@ -57,14 +57,15 @@ impl Resharding {
         KeyCandidates { records, replicas: catalog.cluster().replication_factor as usize, may_spread }
     }
 
-    /// Records a choice. If it is pinned, the collection has that key on return. Fails with `IllegalOperation` (20) if it can have none.
+    /// Records a choice. If an administrator pins it, the collection has that key on return. Fails with `IllegalOperation` (20) if it can have none.
     pub async fn choose_key(&self, cx: &OperationContext, request: KeyRequest) -> Result<()> {
         let KeyRequest { namespace, path, spread, reason, is_pinned, judged } = request;
         let mut path = path.filter(|path| path != "_id");
         path.iter().try_for_each(|path| key_fields(&doc! { path: 1 }).map(drop))?;
 
         let record = self.cluster.names.existing(&namespace).await?;
-        if is_pinned {
+        let is_awaited = is_pinned && judged.is_none();
+        if is_awaited {
             check_space_for_shards(&self.cluster)?;
             self.await_balancer(cx, &record).await?;
         }
@@ -106,7 +107,7 @@ impl Resharding {
             }
         };
         tracing::info!("{namespace} is to be placed by {}: {reason}", path.as_deref().unwrap_or("_id"));
-        if is_pinned { self.apply_key(cx, &record, path.as_deref()).await } else { Ok(()) }
+        if is_awaited { self.apply_key(cx, &record, path.as_deref()).await } else { Ok(()) }
     }
 
     /// Waits for the index of the collection, and reshards it unless the balancer has done that.
@@ -143,5 +144,7 @@ impl Resharding {
 
 /// Whether PSDB may choose its key now.
 fn is_open(record: &CollectionRecord) -> bool {
-    record.leaves_key_open() && record.placement_obstacle().is_none() && record.reshard.is_none()
+    (record.leaves_key_open() || record.has_settled_placement())
+        && record.placement_obstacle().is_none()
+        && record.reshard.is_none()
 }

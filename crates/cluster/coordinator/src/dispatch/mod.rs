@@ -7,6 +7,7 @@
 
 mod calls;
 mod guesses;
+pub(crate) mod held_cursors;
 mod lookup;
 pub(crate) mod observed;
 mod topology;
@@ -15,7 +16,7 @@ pub(crate) mod whole;
 use std::sync::Arc;
 
 use base::versions::Feature;
-use base::{Code, Error, Namespace, NodeId, Result};
+use base::{Code, Error, MonoTime, Namespace, NodeId, Result};
 use catalog::{Catalog, CollectionRecord, ShardPlacement};
 use cluster::command::ReadSpec;
 use cluster::command::buckets::check_not_buckets;
@@ -45,6 +46,7 @@ pub struct Dispatcher {
     tables: Observed<(base::ShardId, base::IndexId), base::RequestId>,
     guesses: Guesses,
     scores: whole::Scores,
+    held_cursors: held_cursors::HeldCursors,
 }
 
 /// A route that is ready to be sent.
@@ -53,6 +55,8 @@ pub(crate) struct Routed {
     /// The lookup that has chosen its shards.
     pub(crate) located: Option<Box<Located>>,
     began: Moment,
+    /// A time before that lookup, and before any request.
+    pub(crate) since: MonoTime,
     /// Whether its only target is where the key was last found. Nothing but a document counts then.
     pub(crate) is_guess: bool,
 }
@@ -75,6 +79,7 @@ impl Dispatcher {
             tables: Observed::default(),
             guesses: Guesses::default(),
             scores: whole::Scores::default(),
+            held_cursors: Arc::default(),
         }
     }
 
@@ -153,29 +158,38 @@ impl Dispatcher {
         if request.is_spread {
             count_refusal(cx);
         }
-        let (began, route) = (self.tables.now(), self.plan(cx, request));
-        let guess = route
-            .keys
-            .as_ref()
-            .filter(|_| route.may_guess)
-            .and_then(|keys| self.guesses.get(&route.record, keys));
-        if let Some(position) = guess {
+        let (began, since) = (self.tables.now(), self.cluster().clock.monotonic());
+        let mut routed =
+            Routed { route: self.plan(cx, request), located: None, began, since, is_guess: false };
+        let route = &mut routed.route;
+        let keys = route.keys.as_ref().filter(|_| route.may_guess);
+        if let Some(position) = keys.and_then(|keys| self.guesses.get(&route.record, keys)) {
             let request = Request::of_shards(route.kind, vec![ShardRef::at(&route.record, position)]);
-            let route = Route { targets: self.plan(cx, request).targets, ..route };
-            return Routed { route, located: None, began, is_guess: true };
+            (route.targets, routed.is_guess) = (self.plan(cx, request).targets, true);
+            return routed;
         }
-        let located = match route.looks_up {
-            true => self.look_up(cx, &route, Intent::Read).await,
-            false => None,
-        };
-        let Some(located) = located else { return Routed { route, located: None, began, is_guess: false } };
+        if route.looks_up && !self.has_former_shards(cx, &route.record) {
+            routed.located = self.look_up(cx, route, Intent::Read).await;
+        }
+        let Some(located) = &routed.located else { return routed };
+        cx.overlap.as_ref().inspect(|overlap| overlap.note_lookup());
+        // A table that was built during a long join lacks the keys that transactions have deleted since its beginning.
+        let is_long = cx.at.chosen().is_none() && cx.overlap.as_ref().is_some_and(|join| join.has_reserve());
         let shards = match &located.shards[..] {
+            _ if is_long && located.locations().any(Vec::is_empty) => return routed,
             [] if route.is_by_unique_key() => vec![located.any_shard()],
-            [] => return Routed { route, located: Some(located), began, is_guess: false },
+            [] => return routed,
             listed => listed.to_vec(),
         };
-        let targets = self.plan(cx, Request::of_shards(route.kind, shards)).targets;
-        Routed { route: Route { targets, ..route }, located: Some(located), began, is_guess: false }
+        route.targets = self.plan(cx, Request::of_shards(route.kind, shards)).targets;
+        routed
+    }
+
+    /// Whether a snapshot reads shards that a reshard has replaced. They have no key directory.
+    fn has_former_shards(&self, cx: &OperationContext, record: &CollectionRecord) -> bool {
+        let is_later = |now: &Arc<CollectionRecord>| now.shard_map.epoch > record.shard_map.epoch;
+        cx.at.chosen().is_some_and(|at| at.writes.is_none())
+            && self.cluster().catalog.copy().collection(record.id).is_some_and(is_later)
     }
 
     /// Remembers where the document of a route was found, or that it was not.
@@ -246,6 +260,7 @@ impl Dispatcher {
             route: self.plan(cx, Request::of_shards(kind, shards)),
             located: None,
             began: Moment::default(),
+            since: self.cluster().clock.monotonic(),
             is_guess: false,
         }
     }

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::versions::Feature;
-use base::{CollectionId, Result};
+use base::{CollectionId, MonoTime, Result};
+use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::ReadMode;
 use cluster::context::overlap::{Overlap, Shape};
-use cluster::context::read_time::ReadAt;
+use cluster::context::read_time::{ReadAt, ReadTime};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use replica::bugs::Bug;
 
@@ -33,26 +35,38 @@ pub(crate) type Readers = (CollectionId, Shape);
 /// How often reads have overlapped transactions lately.
 pub(super) type Scores = Mutex<BTreeMap<Readers, u8>>;
 
-/// Whether a read needs watching, and has none yet. A secondary may lack a transaction that was committed long before.
+/// Whether a read needs watching, and has none yet.
 #[inline]
 pub(crate) fn is_unwatched(cx: &OperationContext) -> bool {
-    let prefers_primary = matches!(cx.reads.mode, ReadMode::Primary | ReadMode::PrimaryPreferred);
-    prefers_primary && cx.overlap.is_none() && matches!(cx.at, ReadAt::Now)
+    cx.overlap.is_none() && matches!(cx.at, ReadAt::Now)
+}
+
+/// The snapshot that a part of a long join must read from now on, unless it does so already.
+#[inline]
+pub(crate) fn needed_reserve(cx: &OperationContext) -> Option<ReadAt> {
+    let reserve = cx.overlap.as_ref().filter(|_| matches!(cx.at, ReadAt::Now))?.needed_reserve()?;
+    Some(ReadAt::Time(Arc::clone(reserve)))
 }
 
 impl Dispatcher {
-    /// For an attempt that begins now.
-    pub(crate) fn watch(&self, shape: Shape) -> Arc<Overlap> {
+    /// For an attempt that has begun at this time.
+    pub(crate) fn watch(&self, began: MonoTime, shape: Shape) -> Arc<Overlap> {
         let is_mistaken = self.cluster().host.has_bug(Bug::JoinOverlapIgnored);
-        Arc::new(Overlap::new(
-            self.cluster().clock.monotonic(),
-            if is_mistaken { Shape::Exchange } else { shape },
-        ))
+        Arc::new(Overlap::new(began, if is_mistaken { Shape::Exchange } else { shape }))
     }
 
-    /// Whether a read should begin in a snapshot. Not one that must also work without a primary.
-    pub(crate) fn expects_overlap(&self, cx: &OperationContext, readers: Readers) -> bool {
-        cx.reads.mode == ReadMode::Primary && self.scores.lock().get(&readers) >= Some(&SNAPSHOT_SCORE_MIN)
+    /// Whether a read should begin in a snapshot.
+    pub(crate) fn expects_overlap(&self, readers: Readers) -> bool {
+        self.scores.lock().get(&readers) >= Some(&SNAPSHOT_SCORE_MIN)
+    }
+
+    /// Whether a read may take a snapshot, which needs the primaries. One that may use secondaries rather does without.
+    pub(crate) fn may_take_snapshot<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        record: &'a CollectionRecord,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move { cx.reads.mode == ReadMode::Primary || self.client.catch_up(cx, record).await })
     }
 
     /// Counts an attempt. Returns whether it needs a snapshot.
@@ -76,8 +90,8 @@ impl Dispatcher {
     }
 
     /// A snapshot of all collections, of which the client knows nothing. Fails as stale if there is none right now.
-    pub(crate) async fn snapshot_for_join(&self, cx: &OperationContext) -> Result<ReadAt> {
-        self.read_times.choose_for_join(cx).boxed().await.map(ReadAt::Time).map_err(without_snapshot)
+    pub(crate) async fn snapshot_for_join(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
+        self.read_times.choose_for_join(cx).boxed().await.map_err(without_snapshot)
     }
 
     /// [`Dispatcher::scatter`] for a read of documents, whose replies show each transaction whole or not at all.
@@ -94,15 +108,21 @@ impl Dispatcher {
             return self.scatter(cx, request, operation).await;
         }
         let (record, readers) = (Arc::clone(request.record()), (request.record().id, Shape::Exchange));
-        let mut in_snapshot = is_wide && self.expects_overlap(cx, readers);
+        let mut in_snapshot =
+            is_wide && self.expects_overlap(readers) && self.may_take_snapshot(cx, &record).await;
         loop {
             let at = if in_snapshot { self.snapshot(cx, &record).await? } else { ReadAt::Now };
-            let overlap = self.watch(Shape::Exchange);
-            let cx = Box::new(OperationContext { at, overlap: Some(Arc::clone(&overlap)), ..cx.clone() });
-            let replies = self.scatter(&cx, request.clone(), operation).boxed().await;
+            let overlap = self.watch(self.cluster().clock.monotonic(), Shape::Exchange);
+            let watched =
+                Box::new(OperationContext { at, overlap: Some(Arc::clone(&overlap)), ..cx.clone() });
+            let replies = self.scatter(&watched, request.clone(), operation).boxed().await;
             let replies = if in_snapshot { replies.map_err(without_snapshot) } else { replies }?;
             let is_one_view = !is_wide && matches!(&replies[..], [only] if only.target.others.is_empty());
-            if is_one_view || !self.judge(readers, overlap.may_be_torn()) || in_snapshot {
+            if is_one_view
+                || !self.judge(readers, overlap.may_be_torn())
+                || in_snapshot
+                || !self.may_take_snapshot(cx, &record).await
+            {
                 return Ok(replies);
             }
             in_snapshot = true;

@@ -10,6 +10,7 @@ use document::pipeline::operator::{Context, Flow, Input, Tree};
 use document::{EvalContext, Variables};
 
 use super::Reads;
+use crate::dispatch::whole::needed_reserve;
 
 /// The batches after which other operations have their turn. A short pipeline within a stage ends before that.
 const BATCHES_PER_TURN: u32 = 4;
@@ -40,12 +41,15 @@ impl RouterContext {
         RouterContext { reads: Arc::clone(reads), operation, eval, batches: 0, quota_bytes: usize::MAX }
     }
 
-    /// The next batch of an input, for whoever pulls in a loop. Yields now and then. Fails after the deadline, and if a join may be torn.
+    /// The next batch of an input, for whoever pulls in a loop. Yields now and then. Fails after the deadline.
     pub(super) async fn pull(&mut self, input: &mut Input<RouterContext>, wanted: usize) -> Result<Batch> {
         self.pace().await?;
-        let batch = input.next(self, wanted).await?;
-        let unprotected = self.operation.overlap.as_ref().filter(|_| self.operation.at.chosen().is_none());
-        unprotected.map_or(Ok(()), |overlap| overlap.check()).map(|()| batch)
+        input.next(self, wanted).await
+    }
+
+    /// Lets a long join read its reserve from now on, if it must (`whole_join`). Returns whether that is new.
+    pub(super) fn switch_to_reserve(&mut self) -> bool {
+        needed_reserve(&self.operation).map(|at| self.operation.at = at).is_some()
     }
 
     /// Counts a batch, or similar work.

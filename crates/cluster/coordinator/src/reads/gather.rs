@@ -9,18 +9,21 @@
 //! Without a sort, the rows are merged in the order that one scan of all shards has, if they choose the same access path.
 //!
 //! Always holds: each document of a part is returned once. Except for groups, nothing is returned before every part has a
-//! document or has ended. The first replies show each transaction whole or not at all.
+//! document or has ended. The first replies show each transaction whole or not at all, and a part continues in a newer view only if
+//! that changes neither ([`views`]).
+
+mod views;
 
 use std::sync::Arc;
 
 use base::limits::{BATCH_BYTES_MAX, SORT_MEMORY_BYTES_MAX};
-use base::{Code, Error, NodeId, Reservation, Result};
+use base::{Code, Error, MonoTime, NodeId, Reservation, Result};
 use bytes::Bytes;
 use catalog::{Catalog, CollectionRecord};
 use cluster::OperationContext;
 use cluster::command::{ReadPreference, ScanCommand, ScanReply, ScanSize, array_overhead};
-use cluster::context::overlap::{Overlap, Shape};
 use cluster::context::read_time::ReadAt;
+use cluster::names::as_of;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{mapped_shards, owner_of};
 use cluster::retry::{Attempt, Retries, graver, is_stale, unavailable};
@@ -29,15 +32,14 @@ use document::pipeline::Row;
 use document::pipeline::operator::{Flow, NextBatch, Operator};
 use document::{DocBuf, HashRange};
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use query::tree::Merge;
 use shard::client::{ShardCall, unexpected};
 
+use self::views::Watch;
 use super::buffer::Buffer;
 use super::context::RouterContext;
 use super::part::{Part, Source};
-use crate::dispatch::whole::{Readers, is_unwatched};
-use crate::dispatch::{Dispatcher, Routed, without_snapshot};
+use crate::dispatch::{Dispatcher, Routed};
 use crate::route::placement_key::needs_all_shards;
 use crate::route::{Kind, Next, Request, Route, RouteTarget};
 
@@ -66,6 +68,8 @@ pub(crate) struct Gather {
     has_replies: bool,
     selection: Selection,
     watch: Watch,
+    /// A time before its views were opened.
+    began: MonoTime,
     /// Whether `scan` no longer shares the memory of the client's message.
     is_detached: bool,
     /// The connections that were lost during the client's current request.
@@ -84,16 +88,6 @@ enum Selection {
     Keys(Option<Box<Routed>>),
     /// A range of hashes, which means nothing in another collection.
     Chunk,
-}
-
-/// Whether the first replies are tested for a transaction that only some of them have (`dispatch::whole`).
-enum Watch {
-    /// They need no test, or the read is part of a join, which has its own.
-    Off,
-    /// From when on several shards are asked.
-    Ready,
-    /// Several shards were asked.
-    On(Arc<Overlap>),
 }
 
 impl Gather {
@@ -121,11 +115,8 @@ impl Gather {
             is_detached: false,
             losses: 0,
             ranks: None,
-            watch: match is_unwatched(cx) && routed.route.keys.as_ref().is_none_or(|keys| keys.keys.len() > 1)
-            {
-                true => Watch::Ready,
-                false => Watch::Off,
-            },
+            watch: Watch::of(dispatcher, cx, &routed),
+            began: routed.since,
             selection: match routed.route.keys {
                 Some(_) => Selection::Keys(Some(Box::new(routed))),
                 None => Selection::Filter,
@@ -154,9 +145,10 @@ impl Gather {
             && let Some(routed) = route.take()
         {
             self.ask_by_keys(cx, *routed, wanted).boxed().await?;
+            self.follow_reserve(cx, wanted).boxed().await?;
         }
         // A client that wants an empty first batch still learns whether its read is valid.
-        if wanted == 0 && self.parts.len() == 1 {
+        if wanted == 0 {
             self.ask_parts(cx, 0).await?;
         }
         let mut documents = Vec::new();
@@ -189,7 +181,12 @@ impl Gather {
             self.end();
             self.parts.extend(routed.route.targets.drain(..).map(Part::whole));
         }
+        let time = self.at.time();
         self.ask_parts(cx, wanted).await?;
+        // The reserve of a join has replaced the replies, so the route says nothing about them.
+        if self.at.time() != time {
+            return Ok(());
+        }
         let (cx, dispatcher) = (&self.own_context(cx), Arc::clone(&self.dispatcher));
         match dispatcher.next(cx, &routed, self.documents_found(&routed.route)).await {
             Next::Done | Next::LookUp => {}
@@ -259,7 +256,7 @@ impl Gather {
                     return Ok(false);
                 }
                 // Each part is asked for a whole batch. Most of it would have to wait if this batch is nearly full.
-                if documents > 0 && !self.is_ranked() && bytes >= bytes_max / 2 {
+                if documents > 0 && !self.is_ranked() && (bytes >= bytes_max / 2 || !self.scan.keep) {
                     return Ok(true);
                 }
                 // Ranked parts run empty one by one, so each gets enough for later batches too.
@@ -304,18 +301,23 @@ impl Gather {
         let (dispatcher, cx) = (Arc::clone(&self.dispatcher), &self.own_context(cx));
         let layout = |gather: &Gather| (gather.record.id, gather.record.shard_map.epoch);
         let planned = (matches!(self.selection, Selection::Filter) && !self.has_begun).then(|| layout(self));
-        let mut in_snapshot = self.needs_watch() && dispatcher.expects_overlap(cx, self.readers());
+        let is_first = !self.has_replies;
+        let mut in_snapshot = self.expects_overlap() && dispatcher.may_take_snapshot(cx, &self.record).await;
         let mut asked = Ok(());
         if !in_snapshot {
             let (retries, refill) =
                 (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
             asked = retries.run(&dispatcher.cluster().catalog, cx, refill).await;
-            in_snapshot = asked.is_ok() && self.may_be_torn();
+            in_snapshot =
+                asked.is_ok() && self.may_be_torn() && dispatcher.may_take_snapshot(cx, &self.record).await;
         }
         if in_snapshot {
             asked = self.ask_again(cx, documents, true).await;
         } else if asked.is_ok() && planned.is_some_and(|planned| planned != layout(self)) {
             asked = self.confirm_after_reshard(cx, documents).boxed().await;
+        }
+        if asked.is_ok() && is_first && cx.overlap.is_some() {
+            asked = self.follow_reserve(cx, documents).boxed().await;
         }
         asked.map_err(|error| unavailable(&self.record.namespace, error))
     }
@@ -331,60 +333,13 @@ impl Gather {
         self.ask_again(cx, wanted, true).await
     }
 
-    /// Replaces the first replies.
-    fn ask_again<'a>(
-        &'a mut self,
-        cx: &'a OperationContext,
-        wanted: usize,
-        in_snapshot: bool,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let (dispatcher, again) =
-                (Arc::clone(&self.dispatcher), Again { gather: self, cx, wanted, in_snapshot });
-            Retries::of_read().run(&dispatcher.cluster().catalog, cx, again).await?;
-            if in_snapshot {
-                // This shows whether the next read needs one.
-                self.may_be_torn();
-                // The cursors of the parts keep their views for longer than the nodes keep the snapshot.
-                self.at = cx.at.clone();
-            }
-            Ok(())
-        })
-    }
-
-    fn readers(&self) -> Readers {
-        (self.record.id, Shape::Exchange)
-    }
-
-    /// Whether several shards are about to be asked for the first time.
-    fn needs_watch(&self) -> bool {
-        let is_wide = || self.parts.len() > 1 || self.parts.iter().any(|part| !part.target.others.is_empty());
-        matches!(self.watch, Watch::Ready) && !self.has_replies && is_wide()
-    }
-
-    /// The context for the next calls, if their views must be noted.
-    fn watched(&mut self, cx: &OperationContext) -> Option<Box<OperationContext>> {
-        if self.needs_watch() {
-            self.watch = Watch::On(self.dispatcher.watch(Shape::Exchange));
-        }
-        let Watch::On(overlap) = &self.watch else { return None };
-        Some(Box::new(OperationContext { overlap: Some(Arc::clone(overlap)), ..cx.clone() }))
-    }
-
-    /// Ends the watch of the first replies.
-    fn may_be_torn(&mut self) -> bool {
-        let Watch::On(overlap) = &self.watch else { return false };
-        let has_overlapped = overlap.may_be_torn();
-        self.watch = Watch::Ready;
-        self.dispatcher.judge(self.readers(), has_overlapped)
-    }
-
-    /// One attempt at that. Parts that have failed are lost.
+    /// One attempt at [`Gather::ask_parts`]. Parts that have failed are lost.
     async fn refill(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
         while self.needs_more() {
             self.locate_parts(cx).await?;
-            let (size, watched) = (self.part_size(documents), self.watched(cx));
-            let asked = self.parts_to_request();
+            let (size, asked) = (self.part_size(documents), self.parts_to_request());
+            let is_resumed = self.opens_newer_views(&asked);
+            let watched = self.watched(cx, is_resumed);
             let calls = asked.iter().filter_map(|at| self.call(*at, size)).collect();
             let answers = self.dispatcher.call_each(watched.as_deref().unwrap_or(cx), calls).await;
             let (mut failed, mut detours, mut all_shards) = (None, Vec::new(), None);
@@ -416,6 +371,9 @@ impl Gather {
             if let Some(targets) = all_shards {
                 self.begin_again(targets);
             }
+            if is_resumed {
+                views::check_unchanged(watched.as_deref())?;
+            }
             if self.must_spill()? {
                 self.dispatcher.cluster().threads.offload(cx).await;
                 self.spill()?;
@@ -435,7 +393,7 @@ impl Gather {
 
     /// Looks up the shards of parts that have lost theirs.
     async fn locate_parts(&mut self, cx: &OperationContext) -> Result<()> {
-        if self.parts.iter().all(|part| part.source != Source::Lost) {
+        if !self.parts.iter().any(Part::is_lost) {
             return Ok(());
         }
         let find = |catalog: &Catalog| {
@@ -454,6 +412,7 @@ impl Gather {
             }
             return self.restart(catalog.find(&self.record.namespace));
         };
+        let record = self.at.chosen().map_or(record, |at| as_of(at, record));
         let record = &self.dispatcher.cluster().names.after_seal(cx, Arc::clone(record)).await;
         // Under another key, each part would be divided among all shards. And a part cannot tell that there are no strays.
         let has_new_key = !self.has_replies && !self.is_chunk() && record.shard_key != self.record.shard_key;
@@ -463,7 +422,7 @@ impl Gather {
         }
         let mut parts = Vec::with_capacity(self.parts.len());
         for part in self.parts.drain(..) {
-            if part.source != Source::Lost {
+            if !part.is_lost() {
                 parts.push(part);
             } else {
                 // Its buffer is empty: a part is asked for more only after its documents were returned.
@@ -580,10 +539,11 @@ impl Gather {
     /// The next request for a part.
     fn call(&self, at: usize, size: ScanSize) -> Option<ShardCall> {
         let part = self.parts.get(at)?;
-        if let Source::Cursor(node, cursor) = part.source {
-            let operation = Operation::Continue { namespace: self.scan.namespace.to_string(), cursor, size };
+        if let Source::Cursor(held) = &part.source {
+            let operation =
+                Operation::Continue { namespace: self.scan.namespace.to_string(), cursor: held.id, size };
             return Some(ShardCall {
-                node: Some(node),
+                node: Some(held.node),
                 ..ShardCall::new(part.target.first.clone(), operation)
             });
         }
@@ -615,7 +575,7 @@ impl Gather {
                     false => self.skip = 0,
                 }
             }
-            part.take(node, reply)?;
+            part.take(&self.dispatcher, node, reply)?;
         }
         Ok(())
     }
@@ -624,7 +584,7 @@ impl Gather {
     fn forget_cursor(&mut self, at: usize) {
         if let Some(part) = self.parts.get_mut(at) {
             part.source = Source::Lost;
-            if self.grouped {
+            if self.grouped || !self.has_replies {
                 // None of its results were used, so it starts again.
                 (part.position, part.buffer) = (None, Buffer::default());
             }
@@ -634,9 +594,9 @@ impl Gather {
     /// Ends the read, because no more documents are wanted. The shards' nodes would otherwise keep its cursors until they expire.
     fn end(&mut self) {
         for part in &self.parts {
-            if let Source::Cursor(node, cursor) = part.source {
+            if let Source::Cursor(held) = &part.source {
                 let namespace = self.scan.namespace.to_string();
-                self.dispatcher.close_cursor(node, part.target.first.shard, namespace, cursor);
+                self.dispatcher.close_cursor(held.node, part.target.first.shard, namespace, held.id);
             }
         }
         self.parts.clear();
@@ -658,38 +618,6 @@ impl Attempt for Refill<'_> {
         let Gather { dispatcher, record, .. } = &*self.gather;
         dispatcher.cluster().names.after_refusal(self.cx, record, &error).boxed().await;
         Err(error)
-    }
-}
-
-/// The attempts at a read whose first replies do not count.
-struct Again<'a> {
-    gather: &'a mut Gather,
-    cx: &'a OperationContext,
-    wanted: usize,
-    in_snapshot: bool,
-}
-
-impl Attempt for Again<'_> {
-    type Output = ();
-
-    async fn attempt(&mut self) -> Result<()> {
-        let Again { gather, cx, wanted, in_snapshot } = self;
-        (gather.has_begun, gather.skip, gather.at) = (false, gather.scan.read.skip, cx.at.clone());
-        let record = gather.dispatcher.cluster().names.collection_for(cx, &gather.record.namespace).await?;
-        gather.restart(record.as_ref())?;
-        if *in_snapshot {
-            gather.at = gather.dispatcher.snapshot(cx, &gather.record).await?;
-        }
-        if record.is_some() && !matches!(gather.watch, Watch::Off) {
-            (gather.watch, gather.has_replies) = (Watch::Ready, false);
-            let request = Request::of_read(gather.kind, &gather.record, &gather.scan.read, None)?;
-            // A key alone does not tell its shard.
-            if request.keys.is_none() {
-                let request = Request { may_lease: false, ..request };
-                gather.begin_again(gather.dispatcher.plan(&gather.own_context(cx), request).targets);
-            }
-        }
-        gather.refill(&gather.own_context(cx), *wanted).boxed().await.map_err(without_snapshot)
     }
 }
 

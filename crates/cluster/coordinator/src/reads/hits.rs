@@ -1,7 +1,7 @@
 //! The exchange of a search: merges the hits of all shards by their ranks, page by page.
 //!
-//! Its position is one rank, and scores depend on statistics that stay fixed. So a cursor survives failovers and reshards.
-//! Always holds: no document is returned twice, and none is missed unless it changes meanwhile.
+//! Its position is one rank, and scores depend on statistics that stay fixed. So any replica can serve the next page. Always holds: no
+//! document is returned twice. One that changes between two pages could be missed, which `whole_join` prevents.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

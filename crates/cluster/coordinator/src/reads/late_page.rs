@@ -73,10 +73,10 @@ pub(super) async fn rows(
     };
     let routed = dispatcher.route(cx, request.clone()).await;
     // One request skips index entries by itself.
-    if routed.route.targets.len() < 2 || is_unwatched(cx) && dispatcher.expects_overlap(cx, readers) {
+    if routed.route.targets.len() < 2 || is_unwatched(cx) && dispatcher.expects_overlap(readers) {
         return Ok(None);
     }
-    let overlap = is_unwatched(cx).then(|| dispatcher.watch(Shape::Join));
+    let overlap = is_unwatched(cx).then(|| dispatcher.watch(routed.since, Shape::Join));
     let cx = &OperationContext { overlap: overlap.clone().or_else(|| cx.overlap.clone()), ..cx.clone() };
     let ties = of_ids.ties.clone();
     let first = ScanCommand { keep: true, ..ScanCommand::new(scan.namespace.clone(), Box::new(of_ids)) };

@@ -123,13 +123,14 @@ impl Reads {
             {
                 return self.cursors.reply(cx, scan.namespace.full_name(), None, found);
             }
-            if let Relation::Collection(record) = &relation
+            let late_projection = plain::take_late_projection(&relation, &mut scan.read);
+            if let (Relation::Collection(record), None) = (&relation, &late_projection)
                 && plain::accepts(&scan.read)
             {
                 scan.keep = !single_batch;
                 return plain::find(self, cx, record, scan, batch_size).boxed().await;
             }
-            let query = Query { single_batch, ..Query::of_read(scan.namespace, scan.read) };
+            let query = Query { single_batch, late_projection, ..Query::of_read(scan.namespace, scan.read) };
             self.reply(cx, relation, query, batch_size).await
         })
     }

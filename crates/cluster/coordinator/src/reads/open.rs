@@ -16,7 +16,7 @@ use document::pipeline::operator::{NextBatch, Operator, Tree, Values};
 use document::pipeline::{
     Fusion, Pipeline, RouterStage, Row, SEARCH_META, SearchStage, Source, Stage, mentions_search_meta,
 };
-use document::{DocRef, Value, Variables};
+use document::{DocBuf, DocRef, Value, Variables};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use query::execute::Steps;
@@ -54,6 +54,8 @@ pub(super) struct Query {
     pub(super) fusion_input: Option<usize>,
     /// Whether the client takes only the first batch.
     pub(super) single_batch: bool,
+    /// The projection of a find, if the router applies it (`plain::take_late_projection`).
+    pub(super) late_projection: Option<DocBuf>,
     /// Set if it is executed for `explain`.
     pub(super) trace: Option<Arc<Trace>>,
 }
@@ -67,6 +69,7 @@ impl Query {
             summary: None,
             fusion_input: None,
             single_batch: false,
+            late_projection: None,
             trace: None,
         }
     }
@@ -79,7 +82,9 @@ impl Query {
 
     /// Whether the router may run stages for it.
     pub(super) fn computes(&self, relation: &Relation) -> bool {
-        self.pipeline.is_some() || matches!(relation, Relation::View | Relation::Catalog)
+        self.pipeline.is_some()
+            || self.late_projection.is_some()
+            || matches!(relation, Relation::View | Relation::Catalog)
     }
 
     /// The bytes of rows that the router may take for it on a serving thread. `None` if it must not begin there.
@@ -87,6 +92,7 @@ impl Query {
         if !self.computes(relation) {
             return Some(usize::MAX);
         }
+        self.pipeline.as_ref()?;
         let mut stages = self.given().iter().filter_map(Bson::as_document).peekable();
         // These run on the shards, which limit their steps.
         stages.next_if(|first| {
@@ -110,6 +116,10 @@ impl Query {
         if let Some(input) = self.fusion_input {
             Fusion::rank(input, &mut parsed);
         }
+        if let Some(projection) = &self.late_projection {
+            let read = ReadSpec { projection: Some(projection.clone()), ..ReadSpec::default() };
+            parsed.stages.extend(read.parse_projection(variables)?.map(Stage::Project));
+        }
         Ok(parsed)
     }
 
@@ -131,6 +141,8 @@ pub(super) fn open<'a>(
     relation: Option<Relation>,
 ) -> BoxFuture<'a, Result<Tree<RouterContext>>> {
     Box::pin(async move {
+        // The caller has looked the name up for the present.
+        let relation = if cx.switch_to_reserve() { None } else { relation };
         let variables = cx.for_parsing(scope.variables());
         let parsed = query.parse(&variables)?;
         let tree = Opening { cx, scope, query, parsed, variables: &variables }.tree(relation).await?;
@@ -374,7 +386,7 @@ impl Opening<'_> {
         let (sort, hint) = read.parse_order()?;
         if self.query.pipeline.is_none() {
             stages.push(Stage::Match(read.parse_filter(self.variables)?));
-            stages.extend(sort.map(|sort| Stage::Sort { spec: Arc::unwrap_or_clone(sort), limit: None }));
+            stages.extend(sort.map(|sort| Stage::sort(Arc::unwrap_or_clone(sort))));
             stages.push(Stage::Skip(read.skip));
             stages.extend(read.limit.map(Stage::Limit));
             stages.extend(read.parse_projection(self.variables)?.map(Stage::Project));

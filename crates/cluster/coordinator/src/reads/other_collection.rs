@@ -194,11 +194,12 @@ impl OtherCollection {
     }
 
     /// Finds out how the collection is read. Replaces an old read view, so that the store can drop old versions.
-    async fn renew_access(&mut self, cx: &RouterContext) -> Result<()> {
+    async fn renew_access(&mut self, cx: &mut RouterContext) -> Result<()> {
         let now = cx.reads.cluster.clock.monotonic();
         self.access.take_if(|(since, _)| now.since(*since) >= Duration::from_millis(READ_VIEW_AGE_MS_MAX));
-        if self.access.is_none() {
-            self.access = Some((now, access_of(cx, &self.namespace).await?));
+        while self.access.is_none() {
+            let access = access_of(cx, &self.namespace).await?;
+            self.access = (!cx.switch_to_reserve()).then_some((now, access));
         }
         Ok(())
     }

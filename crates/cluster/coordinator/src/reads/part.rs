@@ -5,21 +5,22 @@ use std::sync::Arc;
 use base::{NodeId, Result};
 use bytes::Bytes;
 use catalog::CollectionRecord;
-use cluster::command::{CursorId, ScanReply};
+use cluster::command::ScanReply;
 use cluster::resolve::{ShardRef, mapped_shards};
 use document::{HashRange, ShardKey};
 use query::execute::HashScope;
 
 use super::buffer::Buffer;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::held_cursors::HeldCursor;
 use crate::route::RouteTarget;
 
 /// Where the next documents of a part come from.
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     /// A new scan of its target.
     Scan,
     /// A cursor on a node.
-    Cursor(NodeId, CursorId),
+    Cursor(HeldCursor),
     /// Its shards must be looked up again.
     Lost,
     /// There are none beyond its buffer.
@@ -61,7 +62,11 @@ impl Part {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.source == Source::Done
+        matches!(self.source, Source::Done)
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self.source, Source::Lost)
     }
 
     pub(super) fn is_at_start(&self) -> bool {
@@ -101,15 +106,16 @@ impl Part {
         mapped_shards(record).into_iter().filter_map(cut).collect()
     }
 
-    pub(super) fn take(&mut self, node: NodeId, reply: ScanReply) -> Result<()> {
+    pub(super) fn take(&mut self, dispatcher: &Dispatcher, node: NodeId, reply: ScanReply) -> Result<()> {
         let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
         self.buffer.extend(ranks.zip(reply.documents));
         self.target.placed = None;
-        self.source = match reply.cursor {
-            _ if reply.is_done => Source::Done,
-            Some(cursor) => Source::Cursor(node, cursor),
-            None => Source::Scan,
-        };
+        match (reply.cursor, &self.source) {
+            _ if reply.is_done => self.source = Source::Done,
+            (Some(_), Source::Cursor(_)) => {}
+            (Some(cursor), _) => self.source = Source::Cursor(dispatcher.hold_cursor(node, cursor)),
+            (None, _) => self.source = Source::Scan,
+        }
         self.position = (!reply.position.is_empty()).then_some(reply.position);
         if self.is_done() { self.buffer.finish() } else { Ok(()) }
     }

@@ -9,7 +9,9 @@ use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::collation::use_default;
 use cluster::command::{CursorReply, IndexRange, ReadSpec, ScanCommand};
+use document::metadata::MetadataField;
 use document::pipeline::operator::Flow;
+use document::{DocBuf, Value};
 use query::tree::Merge;
 
 use super::Reads;
@@ -17,12 +19,37 @@ use super::cursor::QueryCursor;
 use super::cursors::Cursor;
 use super::gather::Gather;
 use super::late_page;
+use super::relation::Relation;
 use crate::batch_size::first_batch;
 use crate::route::{Kind, Request};
 
 /// Whether a find can take this path. An export, a late page and the read of a chunk are prepared by `open`.
 pub(super) fn accepts(read: &ReadSpec) -> bool {
     read.index_range == IndexRange::default() && !shard::is_export(read) && !late_page::is_late(read)
+}
+
+/// Takes the projection from a page of several shards if it has an expression. Each shard would compute it also for documents outside
+/// the page, and may fail for these.
+#[inline]
+pub(super) fn take_late_projection(relation: &Relation, read: &mut ReadSpec) -> Option<DocBuf> {
+    let is_page = (read.skip > 0 || read.limit.is_some()) && !read.return_key && !read.show_record_id;
+    let is_split = || matches!(relation, Relation::Collection(record) if record.shard_map.shards.len() > 1);
+    read.projection.take_if(|projection| {
+        let fields = projection.as_doc();
+        let needs_shard =
+            || MetadataField::any_is_read_in(fields) || fields.iter().any(|(path, _)| path.ends_with(".$"));
+        is_page && is_split() && has_operator(Value::Document(fields)) && !needs_shard()
+    })
+}
+
+fn has_operator(value: Value<'_>) -> bool {
+    match value {
+        Value::Document(fields) => {
+            fields.iter().any(|(name, value)| name.starts_with('$') || has_operator(value))
+        }
+        Value::Array(values) => values.iter().any(has_operator),
+        _ => false,
+    }
 }
 
 /// The reply with the first documents. Opens a cursor for the others, if the scan is to be kept.

@@ -1,7 +1,8 @@
 //! Lets a query that reads further collections see each transaction whole or not at all (`docs/decisions/160-whole-reads.md`).
 //!
-//! It opens views for as long as it runs, so it is watched and repeated as a whole. That is impossible after its first batch, and if it
-//! writes. Such a query reads a snapshot if its collections have had a transaction lately. Otherwise it fails if one comes.
+//! It opens views for as long as it runs, so it is watched and repeated as a whole. So is a search, which opens views for each page. A *long*
+//! join cannot be repeated, because it has returned a batch, or writes. It takes a snapshot as a *reserve*, and checks that no transaction has
+//! come between its first views and that snapshot. It reads current views, which are cheaper, until one of them has a later transaction.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +16,12 @@ use cluster::OperationContext;
 use cluster::command::{CountCommand, ReadSpec};
 use cluster::context::offload::Offload;
 use cluster::context::overlap::{Overlap, Shape};
-use cluster::context::read_time::ReadAt;
+use cluster::context::read_time::{ReadAt, ReadTime};
+use cluster::names::is_sealing;
 use cluster::peer::Operation;
 use cluster::retry::{Retries, unavailable};
 use document::pipeline::referenced_collections;
+use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
 use super::relation::Relation;
@@ -26,9 +29,9 @@ use crate::dispatch::whole::is_unwatched;
 use crate::dispatch::{Dispatcher, without_snapshot};
 use crate::route::{Kind, Request};
 
-/// After a transaction, a collection is expected to have further ones for this long.
-const LATELY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a shard may take to tell of its last transaction.
+/// The stages that return their results in pages.
+const SEARCHES: [&str; 4] = ["$search", "$vectorSearch", "$rankFusion", "$scoreFusion"];
+/// How long a shard may take to tell of its last transaction. After that, the join reads only a snapshot.
 const PROBE_WAIT: Duration = Duration::from_secs(1);
 
 /// One attempt at a query, and whether it has left a cursor open.
@@ -41,6 +44,18 @@ pub(super) struct Join<'a> {
     /// At least one. The first is that of the input, if it exists.
     collections: Vec<Arc<CollectionRecord>>,
     writes: bool,
+    /// Any write may take a document to a page that was returned already. So a long search reads only its snapshot.
+    searches: bool,
+}
+
+/// Whether a pipeline has a search, also within a stage.
+fn has_search(pipeline: &[Bson]) -> bool {
+    pipeline.iter().filter_map(Bson::as_document).flatten().any(|(name, argument)| {
+        let inner = argument.as_document().into_iter().flatten();
+        let mut pipelines = inner.filter(|(field, _)| name == "$facet" || *field == "pipeline");
+        SEARCHES.contains(&name.as_str())
+            || pipelines.any(|(_, stages)| stages.as_array().is_some_and(|stages| has_search(stages)))
+    })
 }
 
 /// Whether a pipeline ends with a stage that writes.
@@ -53,7 +68,7 @@ pub(super) fn writes(pipeline: &[Bson]) -> bool {
 pub(super) fn without_repetition(error: Error) -> Error {
     match error.code {
         Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD => {
-            let message = "The query has ended, because it might show a part of a transaction: a reshard, a restart or a lack of disk \
+            let message = "The query has ended, because its data has changed, and a restart, a moved shard or a lack of disk \
                            space has ended the snapshot that it was reading. Repeat the query";
             Error::new(Code::QUERY_PLAN_KILLED, message)
         }
@@ -69,8 +84,8 @@ impl<'a> Join<'a> {
         (namespace, relation): (&Namespace, &Relation),
         pipeline: &[Bson],
     ) -> Option<Join<'a>> {
-        let further = referenced_collections(pipeline);
-        if further.is_empty() && !matches!(relation, Relation::View) || !is_unwatched(cx) {
+        let (further, mut searches) = (referenced_collections(pipeline), has_search(pipeline));
+        if further.is_empty() && !searches && !matches!(relation, Relation::View) || !is_unwatched(cx) {
             return None;
         }
         let named =
@@ -83,83 +98,97 @@ impl<'a> Join<'a> {
                 _ if !seen.insert(name.collection.clone()) => {}
                 Some(view) => {
                     is_join |= view.dependencies().nth(1).is_some();
+                    searches |= has_search(&view.pipeline);
                     left.extend(view.dependencies());
                 }
                 None => collections.extend(catalog.find(&name).cloned()),
             }
         }
-        (is_join && !collections.is_empty() && catalog.cluster().version.has(Feature::HiddenSnapshots))
-            .then(|| Join { dispatcher, cx, collections, writes: writes(pipeline) })
+        ((is_join || searches)
+            && !collections.is_empty()
+            && catalog.cluster().version.has(Feature::HiddenSnapshots))
+        .then(|| Join { dispatcher, cx, collections, writes: writes(pipeline), searches })
     }
 
     /// Runs the query until an attempt counts.
     pub(super) async fn run<T: Send>(&self, run: Run<'_, T>) -> Result<T> {
-        let (dispatcher, first) = (self.dispatcher, &self.collections[0]);
+        let (dispatcher, cx, first) = (self.dispatcher, self.cx, &self.collections[0]);
         let readers = (first.id, Shape::Join);
-        if !dispatcher.expects_overlap(self.cx, readers) {
-            let overlap = dispatcher.watch(Shape::Join);
-            if !self.writes {
-                let outcome = run(self.watched(&overlap, ReadAt::Now)).await;
-                let stays_open = matches!(outcome, Ok((_, true)));
-                let is_at_risk = stays_open && self.probe(&overlap).await;
-                if !dispatcher.judge(readers, is_at_risk || overlap.may_be_torn()) {
-                    overlap.make_final();
-                    return outcome.map(|(result, _)| result);
-                }
-            } else if !self.probe(&overlap).await {
-                overlap.make_final();
-                return run(self.watched(&overlap, ReadAt::Now)).await.map(|(result, _)| result);
+        if !(dispatcher.expects_overlap(readers) && self.may_take_snapshot().await) {
+            let overlap = &self.watch();
+            let attempt = || run(self.watched(overlap, ReadAt::Now));
+            let outcome = if self.writes { None } else { Some(attempt().await) };
+            let is_long = matches!(outcome, None | Some(Ok((_, true))));
+            let is_settled = match (is_long, overlap.may_be_torn()) {
+                (false, false) => true,
+                _ if !self.may_take_snapshot().await => true,
+                (true, false) => !self.searches && self.reserve(overlap).boxed().await,
+                (_, true) => false,
+            };
+            if !dispatcher.judge(readers, !is_settled) {
+                let outcome = match outcome {
+                    Some(outcome) => outcome,
+                    None => attempt().await.map_err(without_repetition),
+                };
+                return outcome.map(|(result, _)| result);
             }
         }
-        let (catalog, cx) = (&dispatcher.cluster().catalog, self.cx);
         let in_snapshot = async |at| {
-            let overlap = dispatcher.watch(Shape::Join);
-            let (result, stays_open) = run(self.watched(&overlap, at)).await?;
-            let is_long = stays_open || self.writes;
-            dispatcher.judge(readers, is_long && self.has_transactions(&overlap) || overlap.may_be_torn());
+            let overlap = self.watch();
+            let (result, stays_open) = run(self.watched(&overlap, ReadAt::Time(at))).await?;
+            dispatcher.judge(readers, self.searches && stays_open || overlap.may_be_torn());
             Ok(result)
         };
-        let unavailable = |error| unavailable(&first.namespace, error);
+        let (catalog, unavailable) =
+            (&dispatcher.cluster().catalog, |error| unavailable(&first.namespace, error));
         if self.writes {
-            let at = Retries::of_read().run(catalog, cx, || dispatcher.snapshot_for_join(cx)).await;
+            let at = Retries::of_read().run(catalog, cx, || self.snapshot()).await;
             return in_snapshot(at.map_err(unavailable)?).await.map_err(without_repetition);
         }
-        let attempt =
-            || async { in_snapshot(dispatcher.snapshot_for_join(cx).await?).await.map_err(without_snapshot) };
+        let attempt = || async { in_snapshot(self.snapshot().await?).await.map_err(without_snapshot) };
         Retries::of_read().run(catalog, cx, attempt).await.map_err(unavailable)
+    }
+
+    fn watch(&self) -> Arc<Overlap> {
+        self.dispatcher.watch(self.dispatcher.cluster().clock.monotonic(), Shape::Join)
     }
 
     fn watched(&self, overlap: &Arc<Overlap>, at: ReadAt) -> OperationContext {
         OperationContext { at, overlap: Some(Arc::clone(overlap)), ..self.cx.clone() }
     }
 
-    fn has_transactions(&self, overlap: &Overlap) -> bool {
-        overlap
-            .last_commit()
-            .is_some_and(|last| self.dispatcher.cluster().clock.monotonic().since(last) < LATELY)
+    async fn may_take_snapshot(&self) -> bool {
+        let each = self.collections.iter().map(|record| self.dispatcher.may_take_snapshot(self.cx, record));
+        !join_all(Vec::from_iter(each)).await.contains(&false)
     }
 
-    /// Whether any shard of the collections has had a transaction lately. A count reads one key, and reports that like any read.
-    async fn probe(&self, overlap: &Arc<Overlap>) -> bool {
-        if self.has_transactions(overlap) {
-            return true;
+    /// A snapshot in which all its collections can be read. Fails as stale if there is none right now.
+    async fn snapshot(&self) -> Result<Arc<ReadTime>> {
+        let at = self.dispatcher.snapshot_for_join(self.cx).await?;
+        let mut then = self.collections.iter().filter_map(|record| at.catalog.get()?.collection(record.id));
+        match then.find(|then| is_sealing(then)) {
+            Some(record) => {
+                Err(Error::new(Code::STALE_CONFIG, format!("{} is being resharded", record.namespace)))
+            }
+            None => Ok(at),
         }
+    }
+
+    /// Gives the join a reserve, and returns whether it has one. A count reads one key, and reports transactions like any read.
+    async fn reserve(&self, overlap: &Arc<Overlap>) -> bool {
+        let Ok(at) = self.snapshot().await else { return false };
         let now = self.dispatcher.cluster().clock.monotonic();
         let deadline = Some(now + self.cx.at_most(PROBE_WAIT, now));
-        let cx =
-            &OperationContext { deadline, offload: Offload::default(), ..self.watched(overlap, ReadAt::Now) };
+        let watched = self.watched(overlap, ReadAt::Time(Arc::clone(&at)));
+        let cx = &OperationContext { deadline, offload: Offload::default(), ..watched };
         let ask = async |record: &Arc<CollectionRecord>| {
-            let count = |_| {
-                Operation::Count(CountCommand {
-                    namespace: record.namespace.clone(),
-                    read: ReadSpec::default(),
-                })
-            };
+            let (namespace, read) = (record.namespace.clone(), ReadSpec::default());
+            let count = Operation::Count(CountCommand { namespace, read });
             let targets = self.dispatcher.plan(cx, Request::of_all(Kind::Summary, record)).targets;
-            // A shard that does not answer may not be needed. If it is, its views are watched too.
-            let _ = self.dispatcher.send(cx, Kind::Summary, targets, &count).await;
+            self.dispatcher.send(cx, Kind::Summary, targets, &|_| count.clone()).await.is_ok()
         };
-        join_all(Vec::from_iter(self.collections.iter().map(ask))).await;
-        self.has_transactions(overlap)
+        let have_answered =
+            !join_all(Vec::from_iter(self.collections.iter().map(ask))).await.contains(&false);
+        (have_answered && !overlap.has_changed()).then(|| overlap.set_reserve(at)).is_some()
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps the order of unordered inserts that have the same unique key, so that the first one wins as it does in one shard.
 //!
 //! Such inserts are sent in waves. Always holds: an insert is sent only after the earlier ones with one of its keys were answered, or
-//! behind them in the same request, or if it is certain to fail, or after [`WAVES_MAX`] waves.
+//! behind them in the same request, or if it is certain to fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use cluster::{Cluster, OperationContext};
 
 /// Most documents whose keys are computed on the threads that serve connections.
 const SERVING_THREAD_MAX: usize = 100;
-/// The last wave has all inserts that are left. Otherwise, rivals that all fail for another reason would take a round each.
+/// Each wave looks at all inserts that are left. Only rivals that all fail for another reason need more, and are sent in order instead.
 const WAVES_MAX: usize = 32;
 
 /// An index, and the hash of a key in it.
@@ -89,10 +89,15 @@ impl Rivals {
         Ok(())
     }
 
+    /// Whether the inserts that are left should be sent in order.
+    pub(super) fn lack_waves(&self) -> bool {
+        self.waves >= WAVES_MAX
+    }
+
     /// Takes the statements of the next wave out of those that are `waiting`. It has at least the first one.
     pub(super) fn take_ready(&mut self, waiting: &mut Vec<(usize, ShardRef)>) -> Vec<(usize, ShardRef)> {
         self.waves += 1;
-        if self.keys.is_empty() || self.waves >= WAVES_MAX {
+        if self.keys.is_empty() {
             return std::mem::take(waiting);
         }
         // The shard to which the inserts with a key go in this wave. `None` once one of them must wait.

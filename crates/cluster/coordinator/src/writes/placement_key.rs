@@ -8,10 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Result, ShardId};
+use catalog::CollectionRecord;
 use cluster::OperationContext;
-use cluster::command::{WriteCommand, WriteReply, WriteStatement};
+use cluster::command::{UpdateSpec, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
+use document::Value;
+use document::filter::is_operator_document;
 use shard::client::ShardCall;
 
 use super::reply::{merge, not_as_refused};
@@ -81,6 +84,27 @@ pub(super) async fn find_and_modify(
         }
         done => done.map(Some),
     }
+}
+
+/// Whether a statement may give a document another value of the placement key than its filter has.
+pub(super) fn may_change_value(record: &CollectionRecord, statement: &WriteStatement) -> bool {
+    let (Some(path), WriteStatement::Update(statement)) = (record.placement_key(), statement) else {
+        return false;
+    };
+    let UpdateSpec::Document(update) = &statement.update else { return true };
+    let given = statement.target.filter.as_ref().and_then(|filter| filter.as_doc().get(path));
+    let is_given = |value: Value<'_>| given.is_some_and(|given| given.to_bson() == value.to_bson());
+    let is_related = |written: &str| written.split('.').next() == path.split('.').next();
+    if !is_operator_document(update.as_doc()) {
+        return !update.as_doc().get(path).is_some_and(is_given);
+    }
+    update.as_doc().iter().any(|(operator, fields)| {
+        let keeps = |(written, value)| {
+            !is_related(written) || operator == "$set" && written == path && is_given(value)
+        };
+        operator == "$rename"
+            || operator != "$setOnInsert" && !fields.as_document().is_some_and(|all| all.iter().all(keeps))
+    })
 }
 
 fn mark(statement: &mut WriteStatement, hash: u64) {

@@ -19,7 +19,7 @@ use shard::writes::statements::upsert_collision;
 
 use super::duplicates::Rivals;
 use super::finished::FinishedStatements;
-use super::placement_key::send_home;
+use super::placement_key::{may_change_value, send_home};
 use super::reply::{UncountedWrites, merge, not_as_refused};
 use super::seek::lost_upsert::LostUpserts;
 use super::seek::{Queueing, Seeker};
@@ -134,24 +134,48 @@ impl Sender<'_> {
         })
     }
 
-    /// Sends each shard its statements at once. Those that may affect several shards follow.
+    /// Consecutive statements for one shard each are sent at once. Those that may affect several shards keep their place among them,
+    /// because they may be about the same documents.
     async fn run_unordered(&self, destinations: Destinations<'_>, reply: &mut WriteReply) -> Result<()> {
-        let (record, is_plain) = (destinations.record, self.cx.at.writes().is_none());
-        let (mut targeted, mut alone) = (Vec::new(), Vec::new());
+        let (record, mut targeted, mut alone) = (destinations.record, Vec::new(), Vec::new());
         for (at, destination) in self.in_place(destinations) {
             match destination {
-                Ok(Destination::One(shard)) => targeted.push((at, shard)),
-                Ok(Destination::Several(request)) => alone.push((at, request)),
+                Ok(Destination::One(shard)) => {
+                    if !alone.is_empty() {
+                        self.run_wide(std::mem::take(&mut alone), reply).boxed().await?;
+                    }
+                    targeted.push((at, shard));
+                }
+                Ok(Destination::Several(request)) => {
+                    if !targeted.is_empty() {
+                        self.run_targeted(record, std::mem::take(&mut targeted), reply).boxed().await?;
+                    }
+                    alone.push((at, request));
+                }
                 Err(error) => reply.add_error(at, error),
             }
         }
+        match alone.is_empty() {
+            true => self.run_targeted(record, targeted, reply).await,
+            false => self.run_wide(alone, reply).boxed().await,
+        }
+    }
+
+    /// Sends each shard its statements at once.
+    async fn run_targeted(
+        &self,
+        record: &CollectionRecord,
+        mut targeted: Vec<(usize, ShardRef)>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        let is_plain = self.cx.at.writes().is_none();
         let mut rivals = match is_plain {
             true => {
                 Rivals::among(self.dispatcher.cluster(), self.cx, record, self.command, &targeted).await?
             }
             false => Rivals::default(),
         };
-        while !targeted.is_empty() {
+        while !targeted.is_empty() && !rivals.lack_waves() {
             let (mut ready, errors) =
                 (rivals.take_ready(&mut targeted).into_iter(), reply.write_errors.len());
             while ready.len() > 0 {
@@ -163,21 +187,32 @@ impl Sender<'_> {
             }
             rivals.note_results(record, reply.write_errors.get(errors..).unwrap_or_default());
         }
-        if alone.len() > 1 && is_plain {
-            return self.run_jointly(alone, reply).boxed().await;
-        }
-        for (at, request) in alone {
-            self.run_alone(at, request, reply).await?;
+        for run in targeted.chunk_by(|one, next| one.1.shard == next.1.shard) {
+            self.cx.check(self.dispatcher.cluster().clock.monotonic())?;
+            self.send_runs(vec![(run[0].1.clone(), run.iter().map(|(at, _)| *at).collect())], reply).await?;
         }
         Ok(())
     }
 
-    /// Executes unordered statements that may affect several shards. Consecutive ones with a placement key go to their homes at once.
-    async fn run_jointly(&self, statements: Vec<(usize, Request)>, reply: &mut WriteReply) -> Result<()> {
+    /// Executes unordered statements that may affect several shards. Consecutive ones with a placement key go to their homes at once,
+    /// up to one that may give a document another value of that key.
+    async fn run_wide(&self, statements: Vec<(usize, Request)>, reply: &mut WriteReply) -> Result<()> {
+        if statements.len() == 1 || self.cx.at.writes().is_some() {
+            for (at, request) in statements {
+                self.run_alone(at, request, reply).await?;
+            }
+            return Ok(());
+        }
         let mut statements = statements.into_iter().peekable();
         while let Some(has_home) = statements.peek().map(|(_, request)| request.home.is_some()) {
-            let is_alike = |(_, request): &(usize, Request)| request.home.is_some() == has_home;
-            let mut run = Vec::from_iter(std::iter::from_fn(|| statements.next_if(is_alike)));
+            let mut run = Vec::new();
+            while let Some((at, request)) = statements.next_if(|(_, next)| next.home.is_some() == has_home) {
+                let is_last = has_home && may_change_value(request.record(), &self.command.statements[at]);
+                run.push((at, request));
+                if is_last {
+                    break;
+                }
+            }
             if has_home {
                 send_home(self.dispatcher, self.cx, self.command, &mut run, reply).await?;
             }

@@ -91,6 +91,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.context.read_times.kept(self.shard(), time)
     }
 
+    /// The times and the published states of the snapshots that may still read this replica's past.
+    pub fn past_in_use(&self) -> Vec<(Timestamp, Arc<M::State>)> {
+        self.context.read_times.in_use(self.shard(), self.context.options.clock.monotonic())
+    }
+
     /// The published state that [`ReplicaHandle::read_at`] would return now.
     pub fn state_at(&self, time: Timestamp) -> Option<Arc<M::State>> {
         let current = self.state();

@@ -91,6 +91,10 @@ impl Router {
                 PeerRequest::OpenReadTime(time) => {
                     Ok(self.cluster.snapshots.open_read_time(time, Lifetime::Client))
                 }
+                PeerRequest::RenewCursors(cursors) => {
+                    self.shards.reader.cursors().renew(&cursors, self.cluster.clock.monotonic());
+                    Ok(PeerReply::Running(true))
+                }
                 PeerRequest::OpenBriefTime(time) => {
                     Ok(self.cluster.snapshots.open_read_time(time, Lifetime::Brief))
                 }

@@ -1,4 +1,5 @@
-//! A split changes no answer: generated programs get the same replies from one shard and from twelve on three nodes.
+//! A split changes no answer: generated programs get the same replies from one shard and from twelve on three nodes. The
+//! twelve are split and get placement keys on the way, also under open cursors.
 
 use std::time::Duration;
 
@@ -13,13 +14,16 @@ use router::command::{
     FindCommand, GetMoreCommand, IndexSelector, ReadSpec, UpdateStatement, WriteCommand, WriteStatement,
 };
 use router::{
-    CursorBackend, DefinitionBackend, OperationContext, ReadBackend, Router, ShardRequest, ShardingBackend,
-    WriteBackend,
+    CursorBackend, DefinitionBackend, KeyRequest, OperationContext, ReadBackend, Router, ShardRequest,
+    ShardSelector, ShardingBackend, WriteBackend,
 };
 
 use crate::bystanders::create;
 use crate::repair::cluster::Cluster;
 use crate::support::{encode, insertion, matching, named, one, set, set_all, updating};
+
+/// Stands for the collection of a pipeline in its own stages.
+const SAME: &str = "same";
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -29,6 +33,33 @@ enum Step {
     Count(ReadSpec),
     Distinct(Document),
     Aggregate(Vec<Document>),
+}
+
+/// What happens to the collection with many shards before a step, or after the first batch of its cursor.
+#[derive(Clone, Debug)]
+enum Change {
+    Split(u64),
+    PlaceBy(&'static str),
+}
+
+fn change() -> impl Strategy<Value = Option<Change>> {
+    let keys = prop::sample::select(vec!["group", "key", "_id"]).prop_map(Change::PlaceBy);
+    prop::option::weighted(0.1, prop_oneof![any::<u64>().prop_map(Change::Split), keys])
+}
+
+async fn apply(router: &Router, change: Option<Change>) {
+    let (cx, namespace) = (&OperationContext::default(), named("split"));
+    match change {
+        Some(Change::Split(hash)) => {
+            router.split_shard(cx, &namespace, &ShardSelector::Hash(hash), 2).await.expect("splits")
+        }
+        Some(Change::PlaceBy(path)) => {
+            let (path, spread, reason) = (Some(path.to_owned()), Vec::new(), String::new());
+            let request = KeyRequest { namespace, path, spread, reason, is_pinned: true, judged: None };
+            router.choose_key(cx, request).await.expect("places")
+        }
+        None => {}
+    }
 }
 
 /// Few values, so that ids and keys collide. `key` and `code` have unique indexes.
@@ -64,9 +95,27 @@ fn sort() -> impl Strategy<Value = Option<DocBuf>> {
     prop::sample::select(sorts).prop_map(|sort| sort.as_ref().map(encode))
 }
 
+/// The projection fails for some documents.
 fn read() -> impl Strategy<Value = ReadSpec> {
-    (filter(), sort(), prop_oneof![Just(0), 0..4_u64], prop::option::of(1..20_u64))
-        .prop_map(|(filter, sort, skip, limit)| ReadSpec { sort, skip, limit, ..matching(filter) })
+    let projection =
+        prop::option::weighted(0.3, Just(encode(&doc! { "part": { "$divide": [1, "$group"] } })));
+    (filter(), sort(), prop_oneof![Just(0), 0..4_u64], prop::option::of(1..20_u64), projection).prop_map(
+        |(filter, sort, skip, limit, projection)| ReadSpec {
+            sort,
+            skip,
+            limit,
+            projection,
+            ..matching(filter)
+        },
+    )
+}
+
+/// Each may change what a later one finds.
+fn regrouping() -> impl Strategy<Value = WriteStatement> {
+    (filter(), 0..5, any::<bool>()).prop_map(|(filter, group, is_multi)| {
+        let update = doc! { "$set": { "group": group } };
+        updating(if is_multi { set_all(filter, update) } else { set(filter, update) })
+    })
 }
 
 fn change_of_one() -> impl Strategy<Value = WriteStatement> {
@@ -106,11 +155,28 @@ fn step() -> impl Strategy<Value = Step> {
             doc! { "$sort": { "_id": 1 } },
         ],
         vec![doc! { "$count": "n" }],
+        vec![
+            doc! { "$set": { "g": "$group" } },
+            doc! { "$sort": { "g": 1 } },
+            doc! { "$skip": 2 },
+            doc! { "$limit": 9 },
+        ],
+        vec![doc! { "$project": { "_id": 0, "group": 1, "key": 1 } }, doc! { "$sort": { "group": -1 } }],
+        vec![doc! { "$unwind": "$tags" }, doc! { "$sortByCount": "$tags" }, doc! { "$limit": 12 }],
+        vec![
+            doc! { "$facet": { "page": [{ "$sort": { "group": 1 } }, { "$limit": 6 }], "all": [{ "$count": "n" }] } },
+        ],
+        vec![
+            doc! { "$lookup": { "from": SAME, "localField": "group", "foreignField": "key", "as": "other" } },
+            doc! { "$sort": { "other.group": 1 } },
+        ],
+        vec![doc! { "$unionWith": { "coll": SAME, "pipeline": [{ "$sort": { "group": 1 } }] } }],
     ]);
     prop_oneof![
         4 => (prop::collection::vec(document(), 1..30), prop::bool::weighted(0.3))
             .prop_map(|(documents, ordered)| Step::Write { statements: documents.iter().map(insertion).collect(), ordered }),
         3 => prop::collection::vec(change_of_one(), 1..4).prop_map(ordered),
+        3 => prop::collection::vec(regrouping(), 2..6).prop_map(|statements| Step::Write { statements, ordered: false }),
         1 => prop::collection::vec(by_ids, 6..20).prop_map(ordered),
         1 => filter().prop_map(move |filter| ordered(vec![updating(set_all(filter, doc! { "$inc": { "n": 1 } }))])),
         1 => filter().prop_map(move |filter| ordered(vec![WriteStatement::Delete(matching(filter).into())])),
@@ -118,10 +184,10 @@ fn step() -> impl Strategy<Value = Step> {
             statement.target_mut().expect("it is no insert").sort = sort;
             Step::FindAndModify(statement)
         }),
-        6 => (read(), 1..30_u64).prop_map(|(read, batch)| Step::Find(read, batch)),
-        1 => read().prop_map(|read| Step::Count(ReadSpec { sort: None, ..read })),
+        6 => (read(), 0..30_u64).prop_map(|(read, batch)| Step::Find(read, batch)),
+        1 => read().prop_map(|read| Step::Count(ReadSpec { sort: None, projection: None, ..read })),
         1 => filter().prop_map(Step::Distinct),
-        3 => (filter(), stages).prop_map(|(filter, stages)| Step::Aggregate([vec![doc! { "$match": filter }], stages].concat())),
+        6 => (filter(), stages).prop_map(|(filter, stages)| Step::Aggregate([vec![doc! { "$match": filter }], stages].concat())),
     ]
 }
 
@@ -129,7 +195,8 @@ fn step() -> impl Strategy<Value = Step> {
 async fn drain(router: &Router, mut reply: CursorReply, batch: u64) -> base::Result<String> {
     let mut documents = std::mem::take(&mut reply.batch);
     while let Some(cursor) = reply.cursor {
-        let command = GetMoreCommand { namespace: reply.namespace.clone(), cursor, batch_size: Some(batch) };
+        let command =
+            GetMoreCommand { namespace: reply.namespace.clone(), cursor, batch_size: Some(batch.max(1)) };
         reply = router.get_more(&OperationContext::default(), command).await?;
         documents.append(&mut reply.batch);
     }
@@ -137,8 +204,14 @@ async fn drain(router: &Router, mut reply: CursorReply, batch: u64) -> base::Res
 }
 
 /// What a client sees of a step.
-async fn run(router: &Router, namespace: Namespace, step: Step) -> base::Result<String> {
+async fn run(
+    router: &Router,
+    namespace: Namespace,
+    step: Step,
+    mut change: Option<Change>,
+) -> base::Result<String> {
     let cx = &OperationContext::default();
+    apply(router, change.take_if(|_| !matches!(step, Step::Find(..) | Step::Aggregate(_)))).await;
     Ok(match step {
         Step::Write { statements, ordered } => {
             let reply = router
@@ -156,7 +229,9 @@ async fn run(router: &Router, namespace: Namespace, step: Step) -> base::Result<
         }
         Step::Find(read, batch) => {
             let command = FindCommand { batch_size: Some(batch), ..FindCommand::new(namespace, read) };
-            drain(router, router.find(cx, command).await?, batch).await?
+            let first = router.find(cx, command).await?;
+            apply(router, change).await;
+            drain(router, first, batch).await?
         }
         Step::Count(read) => router.count(cx, CountCommand { namespace, read }).await?.to_string(),
         Step::Distinct(filter) => {
@@ -164,15 +239,26 @@ async fn run(router: &Router, namespace: Namespace, step: Step) -> base::Result<
             format!("{:?}", router.distinct(cx, command).await?.values)
         }
         Step::Aggregate(stages) => {
-            let pipeline = stages.into_iter().map(Bson::from).collect();
+            let mut pipeline = Vec::from_iter(stages.into_iter().map(Bson::from));
+            let arguments =
+                pipeline.iter_mut().filter_map(Bson::as_document_mut).flat_map(Document::iter_mut);
+            for (_, value) in
+                arguments.filter_map(|(_, argument)| argument.as_document_mut()).flat_map(Document::iter_mut)
+            {
+                if value.as_str() == Some(SAME) {
+                    *value = namespace.collection.clone().into();
+                }
+            }
             let command =
                 AggregateCommand { namespace, pipeline, read: ReadSpec::default(), batch_size: Some(7) };
-            drain(router, router.aggregate(cx, command).await?, 7).await?
+            let first = router.aggregate(cx, command).await?;
+            apply(router, change).await;
+            drain(router, first, 7).await?
         }
     })
 }
 
-async fn compare(steps: Vec<(u32, Step)>, uses_directory: bool) -> Result<(), TestCaseError> {
+async fn compare(steps: Vec<(u32, Step, Option<Change>)>, uses_directory: bool) -> Result<(), TestCaseError> {
     let (cluster, cx) = (Cluster::start(3, SUPPORTED).await, &OperationContext::default());
     for (name, shards) in [("whole", 1), ("split", 12)] {
         let request = ShardRequest {
@@ -196,11 +282,12 @@ async fn compare(steps: Vec<(u32, Step)>, uses_directory: bool) -> Result<(), Te
     if uses_directory {
         (1..=3).for_each(|node| cluster.node(node).router().use_directory_eagerly());
     }
-    for (node, step) in steps.into_iter().chain([(1, Step::Find(matching(doc! {}), 100))]) {
+    for (node, step, change) in steps.into_iter().chain([(1, Step::Find(matching(doc! {}), 100), None)]) {
         let node = cluster.node(node);
-        let reply =
-            async |name| run(node.router(), named(name), step.clone()).await.map_err(|error| error.code);
-        let (split, whole) = (reply("split").await, reply("whole").await);
+        let reply = async |name, change| {
+            run(node.router(), named(name), step.clone(), change).await.map_err(|error| error.code)
+        };
+        let (split, whole) = (reply("split", change).await, reply("whole", None).await);
         prop_assert_eq!(split, whole, "{:?}", step);
     }
     (1..=3).for_each(|node| cluster.kill(node));
@@ -248,7 +335,7 @@ proptest! {
     })]
 
     #[test]
-    fn twelve_shards_answer_like_one(steps in prop::collection::vec((1..=3_u32, step()), 20..60), uses_directory: bool) {
+    fn twelve_shards_answer_like_one(steps in prop::collection::vec((1..=3_u32, step(), change()), 20..60), uses_directory: bool) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("a runtime").block_on(compare(steps, uses_directory))?;
     }

@@ -1,9 +1,9 @@
-//! What becomes of a long join when a transaction is committed, and that a cursor keeps its view.
+//! What becomes of a long join when a transaction is committed, and of a cursor that keeps its views or loses one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits::READ_VIEW_AGE_MS_MAX;
+use base::limits::CURSOR_IDLE_MS_MAX;
 use base::versions::SUPPORTED;
 use base::{Code, SessionId};
 use bson::{Bson, Document, doc};
@@ -77,6 +77,27 @@ impl Bank {
         self.cluster.node(1).router().aggregate(&self.cx, command).await.expect("aggregates")
     }
 
+    /// The first batch of all accounts, from an index.
+    async fn find_by(&self, sort: Document) -> CursorReply {
+        let (node, indexes) =
+            (self.cluster.node(1), vec![IndexSpec::new(vec![("n".to_owned(), KeyKind::Ascending)], false)]);
+        node.router()
+            .create_indexes(&self.cx, CreateIndexesCommand { namespace: things(), indexes })
+            .await
+            .expect("builds");
+        self.pass(10).await;
+        let read = ReadSpec { sort: Some(encode(&sort)), ..matching(doc! {}) };
+        let command = FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) };
+        node.router()
+            .find(&OperationContext { keeps_cursor: true, ..self.cx.clone() }, command)
+            .await
+            .expect("finds")
+    }
+
+    async fn negate(&self) {
+        self.write(&self.cx, vec![updating(set_all(doc! {}, doc! { "$mul": { "n": -1 } }))]).await;
+    }
+
     /// The balances in all batches.
     async fn balances(&self, mut reply: CursorReply) -> Result<Vec<i32>, Code> {
         let mut rows = std::mem::take(&mut reply.batch);
@@ -107,29 +128,27 @@ fn union() -> Vec<Document> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_join_ends_at_the_first_transaction_and_later_ones_read_a_snapshot() {
+async fn an_open_join_outlasts_the_first_transaction_and_a_split() {
     for shards in [1, 12] {
         let bank = Bank::new(shards).await;
         let first = bank.aggregate("things", union()).await;
         bank.transfer(1).await;
-        assert_eq!(bank.sum(first).await, Err(Code::QUERY_PLAN_KILLED));
-
-        let second = bank.aggregate("things", union()).await;
-        bank.transfer(2).await;
         bank.pass(150).await;
-        assert_eq!(bank.sum(second).await, Ok(SUM));
+        assert_eq!(bank.sum(first).await, Ok(SUM));
 
         bank.aggregate("things", [union(), vec![doc! { "$merge": "copy" }]].concat()).await;
         assert_eq!(bank.sum(bank.aggregate("copy", Vec::new()).await).await, Ok(SUM));
 
-        let third = bank.aggregate("things", union()).await;
-        bank.cluster
-            .node(1)
-            .router()
-            .split_shard(&bank.cx, &things(), &ShardSelector::Hash(0), 2)
-            .await
-            .expect("splits");
-        assert_eq!(bank.sum(third).await, Err(Code::QUERY_PLAN_KILLED));
+        let second = bank.aggregate("things", union()).await;
+        bank.transfer(2).await;
+        let (node, shard) = (bank.cluster.node(1), ShardSelector::Hash(0));
+        node.router().split_shard(&bank.cx, &things(), &shard, 2).await.expect("splits");
+        bank.pass(150).await;
+        assert_eq!(bank.sum(second).await, Ok(SUM));
+
+        bank.pass(40).await;
+        let catalog = node.host().catalog_state().expect("it has a copy");
+        assert_eq!(catalog.find(&things()).map(|record| record.retired.len()), Some(0));
     }
 }
 
@@ -157,19 +176,48 @@ async fn an_old_cursor_returns_each_document_once() {
     for shards in [1, 12] {
         let bank = Bank::new(shards).await;
         let nodes = [1, 2, 3].map(|number| bank.cluster.node(number));
-        let indexes = vec![IndexSpec::new(vec![("n".to_owned(), KeyKind::Ascending)], false)];
-        nodes[0]
-            .router()
-            .create_indexes(&bank.cx, CreateIndexesCommand { namespace: things(), indexes })
-            .await
-            .expect("builds");
-        let read = ReadSpec { sort: Some(encode(&doc! { "n": 1 })), ..matching(doc! {}) };
-        let command = FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) };
-        let reply = nodes[0].router().find(&bank.cx, command).await.expect("finds");
-        bank.write(&bank.cx, vec![updating(set_all(doc! {}, doc! { "$mul": { "n": -1 } }))]).await;
+        let reply = bank.find_by(doc! { "n": 1 }).await;
+        bank.negate().await;
         let mut pinned = nodes.each_ref().map(|node| node.router().pinned_memory());
-        bank.pass(2 * READ_VIEW_AGE_MS_MAX / 1_000).await;
-        nodes.iter().zip(&mut pinned).for_each(|(node, pinned)| node.router().limit_pinned(pinned));
+        for _ in 0..2 * CURSOR_IDLE_MS_MAX / 60_000 {
+            bank.pass(60).await;
+            nodes.iter().for_each(|node| node.router().expire_cursors());
+            nodes.iter().zip(&mut pinned).for_each(|(node, pinned)| node.router().limit_pinned(pinned));
+        }
         assert_eq!(bank.balances(reply).await, Ok(Vec::from_iter(0..300)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cursor_without_its_view_continues_only_if_that_changes_no_document() {
+    let ended = Err(Code::QUERY_PLAN_KILLED);
+    let cases = [
+        ("n", "nothing", Ok(300)),
+        ("n", "update", ended),
+        ("_id", "update", Ok(300)),
+        ("_id", "transfer", ended),
+    ];
+    for ((sort, event, expected), splits) in cases.into_iter().flat_map(|case| [(case, false), (case, true)])
+    {
+        let bank = Bank::new(1).await;
+        let (node, shard) = (bank.cluster.node(1), ShardSelector::Hash(0));
+        node.router()
+            .move_shard(&bank.cx, &things(), &shard, &bank.cluster.facts(3).name)
+            .await
+            .expect("moves");
+        let reply = bank.find_by(doc! { sort: 1 }).await;
+        match event {
+            "update" => bank.negate().await,
+            "transfer" => bank.transfer(1).await,
+            _ => {}
+        }
+        if splits {
+            node.router().split_shard(&bank.cx, &things(), &shard, 2).await.expect("splits");
+        }
+        bank.cluster.kill(3);
+        bank.pass(10).await;
+        // New shards cannot tell whether their documents were written.
+        let expected = if splits && sort == "n" { ended } else { expected };
+        assert_eq!(bank.balances(reply).await.map(|all| all.len()), expected, "{sort} {event} {splits}");
     }
 }

@@ -531,6 +531,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::RefreshCatalog);
     requests.push(PeerRequest::Health);
     requests.extend([PeerRequest::WallClock, PeerRequest::LogWriteAge]);
+    requests.push(PeerRequest::RenewCursors(vec![CursorId(i64::MAX)]));
     requests.push(PeerRequest::AwaitCommit(ShardId(COUNTER_MAX), ENTRY));
     requests.push(directory::table_request());
     requests.push(PeerRequest::IsBuilding(ShardId(3)));

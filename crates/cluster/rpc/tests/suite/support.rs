@@ -138,6 +138,7 @@ impl Service for Recorder {
                 | PeerRequest::Health
                 | PeerRequest::WallClock
                 | PeerRequest::LogWriteAge
+                | PeerRequest::RenewCursors(_)
                 | PeerRequest::AwaitCommit(..)
                 | PeerRequest::RefreshCatalog
                 | PeerRequest::WithheldError(_)

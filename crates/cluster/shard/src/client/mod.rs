@@ -48,6 +48,8 @@ pub struct ShardClient {
     /// The highest index that a replica of each shard had applied when it replied. Reads through this client never go
     /// back behind it.
     seen: Mutex<BTreeMap<ShardId, LogIndex>>,
+    /// For each shard, a time before which all its commits are within that index.
+    complete_until: Mutex<BTreeMap<ShardId, MonoTime>>,
     lease_demand: Arc<read_leases::LeaseDemand>,
     vouches_paused_until: Mutex<MonoTime>,
 }
@@ -60,6 +62,7 @@ impl ShardClient {
             shards: Arc::new(ShardService::new(cluster, &(client.clone() as _))),
             silent: Mutex::default(),
             seen: Mutex::default(),
+            complete_until: Mutex::default(),
             lease_demand: Arc::default(),
             vouches_paused_until: Mutex::default(),
         })
@@ -98,6 +101,7 @@ impl ShardClient {
         let exists = |shard: ShardId| catalog.placement(shard).is_some() || !catalog.knew_shard(shard);
         self.cluster.replicas.reported_primaries.lock().retain(|shard, _| exists(*shard));
         self.seen.lock().retain(|shard, _| exists(*shard));
+        self.complete_until.lock().retain(|shard, _| exists(*shard));
         self.lease_demand.forget_dropped(&catalog);
     }
 
@@ -413,6 +417,8 @@ impl ShardClient {
     ) -> Result<PeerReply, PeerFailure> {
         let waited =
             may_wait_for_locks(&request).then(|| (cx.offload.lock_wait(), self.cluster.clock.monotonic()));
+        // A cursor does not depend on the role of its replica, and only this node has its view.
+        let here = here.filter(|_| !continues_cursor(&request));
         let call = self.cluster.peers.call(node, request, Duration::MAX);
         let moved = async {
             match here {
@@ -518,6 +524,15 @@ fn may_wait_for_locks(request: &PeerRequest) -> bool {
     match request {
         PeerRequest::Operation(one) | PeerRequest::Queued(one) => !one.operation.is_query(),
         PeerRequest::Operations(many) => many.iter().any(|one| !one.operation.is_query()),
+        _ => false,
+    }
+}
+
+fn continues_cursor(request: &PeerRequest) -> bool {
+    let continues = |one: &RemoteOperation| matches!(one.operation, Operation::Continue { .. });
+    match request {
+        PeerRequest::Operation(one) => continues(one),
+        PeerRequest::Operations(many) => many.iter().any(continues),
         _ => false,
     }
 }

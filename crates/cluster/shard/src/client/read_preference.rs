@@ -5,9 +5,10 @@
 //! - A read in a causal session sees everything that was acknowledged before it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base::{Code, Error, LogIndex, NodeId, Result, ShardId, Timestamp};
-use catalog::ShardPlacement;
+use catalog::{CollectionRecord, ShardPlacement};
 use cluster::OperationContext;
 use cluster::catalog::{lacks_majority, unanswered};
 use cluster::command::{ReadMode, ReadPreference, ReadSource};
@@ -17,13 +18,16 @@ use cluster::replicas::check_fresh;
 use cluster::resolve::ShardRef;
 use cluster::retry::is_stale;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
+use replica::bugs::Bug;
 
 use super::ShardClient;
 use crate::client::{ShardCall, no_primary};
 
 /// As `localThresholdMS` of drivers.
 const DISTANCE_STEP_MS: u128 = 15;
+/// How long a read that does not need the primaries waits for them.
+const PRIMARY_WAIT: Duration = Duration::from_secs(1);
 
 /// A replica that may execute a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +135,11 @@ impl ShardClient {
         operation: Operation,
     ) -> Result<OperationReply> {
         let placement = shard_ref.placement();
+        let may_lag =
+            !cx.reads.causal && cx.at.chosen().is_none() && !self.cluster.host.has_bug(Bug::LagIgnored);
+        if let Some(overlap) = cx.overlap.as_ref().filter(|_| may_lag) {
+            overlap.note_lag(self.complete_until.lock().get(&placement.shard).copied().unwrap_or_default());
+        }
         let staleness_ms_max =
             cx.reads.staleness_max.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
         let closed = match cx.reads.cutoff.time() {
@@ -200,6 +209,19 @@ impl ShardClient {
             }
             None => self.cluster.replicas.ask_index(primary, placement.shard, cx).await.map_err(unanswered),
         }
+    }
+
+    /// Lets later reads of a collection see all that is committed now. Returns false if one of its primaries does not answer.
+    pub async fn catch_up(&self, cx: &OperationContext, record: &CollectionRecord) -> bool {
+        let reads = ReadPreference { causal: true, ..cx.reads.clone() };
+        let (cx, began) = (&OperationContext { reads, ..cx.clone() }, self.cluster.clock.monotonic());
+        let of_shard = async |placement: &ShardPlacement| {
+            self.note_seen(placement.shard, self.at_least(cx, placement).await?);
+            self.complete_until.lock().insert(placement.shard, began);
+            Ok::<_, Error>(())
+        };
+        let all = try_join_all(Vec::from_iter(record.shard_map.shards.iter().map(of_shard)));
+        matches!(tokio::time::timeout(cx.at_most(PRIMARY_WAIT, began), all).await, Ok(Ok(_)))
     }
 
     /// Remembers the index that a replica had applied when it replied.

@@ -1,7 +1,7 @@
 //! One shard's part of a read: finds documents in slices, and keeps what does not fit into a batch in a cursor.
 //!
 //! Always holds: the position in a batch covers everything that this batch and earlier ones have returned. If this
-//! node or its cursor is lost, the read continues elsewhere after that position.
+//! node or its cursor is lost, the read can continue elsewhere after that position.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub struct ScanCursor {
     undivided: Option<Box<Output>>,
     ranked: bool,
     pub(crate) view_since: MonoTime,
-    /// The time that the view shows. `None` if it may be replaced by a newer one.
+    /// The time that the view shows, if the client has asked for one.
     pub read_time: Option<Timestamp>,
 }
 
@@ -138,6 +138,9 @@ impl Reader {
         };
         if command.after.is_some() {
             self.check_position(&scan)?;
+            if !scan.read.plan().has_stable_order(scan.read.request()) {
+                self.views.note_position(cx, &scan.members)?;
+            }
         }
         if let Some(undivided) = scan.undivided.take() {
             self.group_in_parallel(cx, &mut scan, undivided).boxed().await?;
@@ -258,7 +261,7 @@ impl Reader {
         Ok(reply)
     }
 
-    /// Replaces the read view of a scan if it was released (`pinned`).
+    /// Fails if the read view of a scan was released (`pinned`). That of a capped collection is replaced each time.
     async fn renew_view(&self, cx: &OperationContext, scan: &mut ScanCursor) -> Result<()> {
         self.views.check_replicas(&scan.members)?;
         if let Some(time) = scan.read_time {
@@ -268,25 +271,19 @@ impl Reader {
                 false => Err(self.cluster.snapshots.not_kept(time, "the node no longer keeps it")),
             };
         }
-        let now = self.cluster.clock.monotonic();
         // Only a new view shows whether inserts have overtaken the scan of a capped collection.
         let is_capped = matches!(scan.read.plan().access, Access::Collection { by_insertion: true, .. });
-        if is_capped {
-            scan.read.release_view();
+        if !is_capped {
+            // The router decides whether the read may continue in a newer view.
+            let released = || Error::new(base::Code::CURSOR_NOT_FOUND, "the cursor has given up its view");
+            return scan.read.is_ready().then_some(()).ok_or_else(released);
         }
+        scan.read.release_view();
         if !scan.read.is_ready() {
             let request = Box::new(scan.read.request().clone());
             let view = self.views.view_of(cx, &mut scan.members, Footprint::Read(&request)).await?;
-            let (view, state) = view.ok_or_else(|| dropped(&scan.members.first))?;
-            if !scan.read.plan().fits(&state) {
-                // The router continues after the position, with a new plan.
-                return Err(Error::new(
-                    base::Code::STALE_CONFIG,
-                    "the collection has changed during the scan, so its plan no longer fits",
-                ));
-            }
-            scan.read.resume(view);
-            scan.view_since = now;
+            scan.read.resume(view.ok_or_else(|| dropped(&scan.members.first))?.0);
+            scan.view_since = self.cluster.clock.monotonic();
             self.check_position(scan)?;
         }
         Ok(())

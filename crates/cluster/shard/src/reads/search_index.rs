@@ -70,6 +70,9 @@ impl Reader {
         let first =
             self.views.view(cx, shard_ref, footprint).boxed().await?.ok_or_else(|| gone(shard_ref))?;
         let views = self.views.views_with_others(cx, &mut members, first, footprint).boxed().await?;
+        if matches!(command.work, SearchWork::Page(_, PageRequest { after: Some(_), .. })) {
+            self.views.note_position(cx, &members)?;
+        }
         // Segments know nothing of buckets.
         if matches!(command.work, SearchWork::Page(..)) && views.iter().any(|(_, state)| state.has_buckets())
         {

@@ -146,6 +146,15 @@ impl Views {
         Ok(views)
     }
 
+    /// Tells the router when documents were last written, because a read continues after a position that depends on their values.
+    pub(crate) fn note_position(&self, cx: &OperationContext, members: &Members) -> Result<()> {
+        let Some(overlap) = &cx.overlap else { return Ok(()) };
+        for shard in members.shards() {
+            overlap.note_position(self.cluster.host.shard(shard).ok_or_else(not_together)?.milestones());
+        }
+        Ok(())
+    }
+
     /// Remembers the replicas of a scan that continues later.
     pub(crate) fn note_replicas(&self, members: &mut Members) {
         let replica = |shard| self.cluster.host.shard(shard).map(|replica| replica.replica());

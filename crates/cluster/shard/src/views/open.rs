@@ -40,7 +40,7 @@ impl Views {
         let replica = self.cluster.replicas.shard_of(shard_ref);
         let opened = |read| {
             if let (Some(overlap), Ok(replica)) = (&cx.overlap, &replica) {
-                overlap.note(1, replica.milestones());
+                overlap.note_view(replica.milestones());
             }
             Some(read)
         };

@@ -47,6 +47,7 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
         }
         Stage::Count(_) => none(),
         Stage::Match(filter) => Some(later?.into_iter().chain(filter.top_level_fields()?).collect()),
+        Stage::Sort { spec, orders_ties: true, .. } => with_path(with_sort(later, spec), &Path::parse("_id")),
         Stage::Sort { spec, .. } | Stage::SortKey(spec) => with_sort(later, spec),
         Stage::Unwind(unwind) => with_path(later, &unwind.path),
         Stage::Project(projection) | Stage::AddFields(projection) => of_projection(projection, later),

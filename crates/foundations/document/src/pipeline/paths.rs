@@ -77,8 +77,11 @@ fn needs(
             paths = later?;
             paths.add_filter(filter)?;
         }
-        Stage::Sort { spec, .. } => {
+        Stage::Sort { spec, orders_ties, .. } => {
             paths = later?;
+            if *orders_ties {
+                paths.add(&[Part::new("_id")], Need::Whole);
+            }
             add_sort(&mut paths, spec)?;
         }
         Stage::PartialFacets(pipelines) => {

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use base::ReshardId;
+use document::ShardKey;
 
 use super::cpu::{
     CpuLoad, Demand, KeyAdvice, KeyQuestion, STRAIN_DUE, STRAIN_IN_PLACE_DUE, percent, ratio, width,
@@ -20,6 +21,8 @@ use crate::{BalancerSettings, CollectionRecord, LoadSplit, ReshardPhase};
 
 /// For a collection that has all of the cluster's work. With two, moves alone can use twice as many nodes.
 const SHARDS_OF_A_NODE: f64 = 2.0;
+/// The same under a placement key with large values. Each read of such a value costs a request for each shard.
+const SPREAD_SHARDS_OF_A_NODE: f64 = 1.0;
 /// A collection must need so many times its shards. Up to the first factor, moves may be enough, so the second counts only after they had time.
 const GROWTH_MIN: f64 = 2.2;
 const LATE_GROWTH_MIN: f64 = 1.5;
@@ -151,7 +154,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
 
     fn judge(&self, strain: &str, questions: &mut Vec<KeyQuestion>) -> Result<Proposal, Objection> {
         self.check_allowed()?;
-        let (wanted, key) = (self.wanted(), self.record.pending_key());
+        let (wanted, key) = (self.wanted(None), self.record.pending_key());
         let may_get_key = self.model.settings.automatic_keys
             && self.record.may_get_key()
             && self.nodes.len() > self.model.factor()
@@ -172,7 +175,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
             return Err(waits("it will be split once its replicas are settled and reachable"));
         }
         let shards = match advice.is_some() || key.is_some() {
-            true => wanted,
+            true => self.wanted(advice),
             false => self.record.splits_towards(wanted).map(|(_, into)| into).sum(),
         };
         let idle = percent(1.0 - ratio(1.0, self.headroom));
@@ -230,13 +233,21 @@ impl<'c, 'a> Candidate<'c, 'a> {
         self.record.running_load_split().is_some_and(|(split, reshard)| {
             let is_copying =
                 reshard.phase == ReshardPhase::Copying && reshard.caught_up.is_empty() && !reshard.paused;
-            is_copying && 2 * self.nodes.len() >= 3 * split.nodes as usize && self.wanted() > split.shards
+            is_copying && 2 * self.nodes.len() >= 3 * split.nodes as usize && self.wanted(None) > split.shards
         })
     }
 
+    /// The shards that it needs for its nodes, with its present key or with a new one.
+    fn for_nodes(&self, advice: Option<&KeyAdvice>) -> f64 {
+        let key = ShardKey::of_names(self.record.pending_key().unwrap_or(&self.record.shard_key));
+        let spread = advice.map_or(key.spread(), |advice| &advice.spread);
+        let each = if spread.is_empty() { SHARDS_OF_A_NODE } else { SPREAD_SHARDS_OF_A_NODE };
+        each * self.nodes.len() as f64 * self.share
+    }
+
     /// The final number of its shards.
-    fn wanted(&self) -> u32 {
-        let for_nodes = SHARDS_OF_A_NODE * self.nodes.len() as f64 * self.share;
+    fn wanted(&self, advice: Option<&KeyAdvice>) -> u32 {
+        let for_nodes = self.for_nodes(advice);
         // When the nodes are saturated, each loop is then half busy.
         let for_cores = (2.0 * self.demand.cpu.owner * self.headroom).min(self.cores);
         let wanted = if self.demand.has_busy_loops() { for_nodes.max(for_cores) } else { for_nodes };
@@ -301,7 +312,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
             return f64::from(wanted) * widest > LATE_GROWTH_MIN;
         }
         let moves_had_time = self.cpu.members_for >= MOVES_TIME && !self.model.is_moving();
-        let growth = SHARDS_OF_A_NODE * self.nodes.len() as f64 * self.share * widest;
+        let growth = self.for_nodes(None) * widest;
         growth > if moves_had_time { LATE_GROWTH_MIN } else { GROWTH_MIN }
     }
 

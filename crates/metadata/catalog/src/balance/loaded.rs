@@ -46,6 +46,7 @@ struct Rig {
     /// Whether all nodes see the same idle time.
     is_one_machine: bool,
     has_good_key: bool,
+    large_values: Vec<u64>,
     now_s: u64,
     copy_ends_s: BTreeMap<CollectionId, u64>,
     actions: Vec<(u64, Action)>,
@@ -88,6 +89,7 @@ impl Rig {
             is_elastic: false,
             is_one_machine: false,
             has_good_key: true,
+            large_values: Vec::new(),
             now_s: 0,
             copy_ends_s: BTreeMap::new(),
             actions: Vec::new(),
@@ -206,7 +208,7 @@ impl Rig {
                 path: "user".to_owned(),
                 reason: "it pays".to_owned(),
                 targeted_percent: 100,
-                spread: Vec::new(),
+                spread: self.large_values.clone(),
             };
             self.cpu.answer(question, self.has_good_key.then_some(advice));
         }
@@ -279,6 +281,16 @@ fn nodes_that_join_one_by_one_cause_one_split_with_the_key() {
         let duplicate = rig.actions[0].1.command(&rig.cluster.catalog).expect("a command");
         assert_eq!(rig.cluster.refusal(&duplicate).code, Code::WRITE_CONFLICT);
     }
+}
+
+#[test]
+fn a_key_with_a_large_value_gets_one_shard_for_each_node() {
+    let mut rig = Rig { large_values: vec![7], ..Rig::new(1, BY_USER) };
+    rig.run(120);
+    rig.join(6, QUOTA, 10);
+    rig.run(900);
+    assert_eq!(rig.splits(), [(192, 9)]);
+    rig.check_settled(0.9);
 }
 
 #[test]

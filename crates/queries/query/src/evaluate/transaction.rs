@@ -11,6 +11,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, Epoch, Error, Namespace, Result as Checked, SessionId, Timestamp};
 use bytes::Bytes;
 use catalog::CollectionOptions;
@@ -272,7 +273,7 @@ impl Step<'_> {
                 others: others.clone(),
             }));
             scratch.events.origin = Origin::Anchor;
-            mark_commit(&mut scratch, !others.is_empty(), None);
+            mark_commit(&mut scratch, self.cx, !others.is_empty(), None);
             let record = self.remember_commit(&mut scratch, id)?;
             let reply = ShardReply::Decided(Decision::Committed(time));
             return Ok(Evaluation { record, ..scratch.finish_with(self.state, new, reply) });
@@ -292,7 +293,7 @@ impl Step<'_> {
         if let Some((others, changes)) = commits {
             let written = changes.documents.iter().filter(|change| change.is_written());
             if written.take(2).count() > usize::from(others.is_empty()) {
-                mark_commit(&mut scratch, !others.is_empty(), retried);
+                mark_commit(&mut scratch, self.cx, !others.is_empty(), retried);
             }
         }
         let record = match retried {
@@ -447,7 +448,7 @@ impl Step<'_> {
             let writes =
                 changes.iter().any(DocumentChange::is_written) || self.state.prepared_area(id).is_some();
             if writes {
-                mark_commit(&mut scratch, true, retried.as_ref());
+                mark_commit(&mut scratch, self.cx, true, retried.as_ref());
             }
             record = match &retried {
                 Some(retried) => self.remember(&mut scratch, retried)?,
@@ -543,7 +544,7 @@ impl Step<'_> {
 }
 
 /// Lets reads find out that they may have seen a part of the transaction (`docs/decisions/160-whole-reads.md`).
-fn mark_commit(scratch: &mut Scratch<'_>, is_spanning: bool, retried: Option<&Retried>) {
+fn mark_commit(scratch: &mut Scratch<'_>, cx: &WriteContext, is_spanning: bool, retried: Option<&Retried>) {
     let mark = match retried.map(|retried| &retried.outcome) {
         // No client expects the runs of an ordered bulk write to be atomic.
         Some(RetriedOutcome::Inserted | RetriedOutcome::Each(_)) => return,
@@ -551,7 +552,8 @@ fn mark_commit(scratch: &mut Scratch<'_>, is_spanning: bool, retried: Option<&Re
         None if is_spanning => encoding::SPANNING_COMMIT_MARK,
         None => encoding::COMMIT_MARK,
     };
-    scratch.set(&Bytes::from_static(mark), None);
+    let is_stored = cx.cluster_version.has(Feature::StoredMarks);
+    scratch.set(&Bytes::from_static(mark), is_stored.then(|| encoding::encode_record(&[])));
 }
 
 fn add_outcomes(record: &mut RetryRecord, retried: &Retried) {

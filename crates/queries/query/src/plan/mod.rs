@@ -144,15 +144,23 @@ impl Plan {
         Plan { access, sort_needed, rejected: Vec::new(), is_tentative: false, series: None, skipped: None }
     }
 
-    /// Whether a read may go on with this plan in a view that has a newer state. It cannot if a time series was converted, or if an index
-    /// has got its first array, whose document the scan would return for each element.
-    pub fn fits(&self, state: &ShardState) -> bool {
-        let would_repeat = |scan: &Arc<IndexAccess>| {
-            !scan.repeats
-                && !scan.index.is_multikey()
-                && state.index(scan.index.spec.id).is_some_and(ShardIndex::is_multikey)
-        };
-        state.has_buckets() == self.series.is_some() && !self.access.scans().iter().any(would_repeat)
+    /// Whether no update changes the place of a document among the results. A read can then continue in a newer view, and neither
+    /// miss nor repeat one.
+    pub fn has_stable_order(&self, request: &ReadRequest) -> bool {
+        if let Some((first, _)) = request.sort.as_ref().and_then(|sort| sort.keys.first()) {
+            return first.is("_id");
+        }
+        match &self.access {
+            _ if self.series.is_some() || request.filter.is_search() => false,
+            Access::Nothing | Access::Document { .. } | Access::Collection { .. } => true,
+            Access::Index(scan) => {
+                let mut fields = scan.scanned().spec.key.iter().zip(&scan.bounds);
+                fields.all(|((path, _), bounds)| {
+                    path == "_id" || matches!(&bounds.0[..], [one] if one.is_point())
+                })
+            }
+            Access::Union { .. } | Access::Sample { .. } => false,
+        }
     }
 
     /// For `explain`: the rejected access paths, and those that are equivalent to one that was considered.

@@ -22,6 +22,8 @@ pub struct LogicalPlan<'t> {
     pub(super) nodes: Vec<Node<'t>>,
     /// What the router makes of all rows. `None` if it returns them.
     pub summary: Option<Summary>,
+    /// Whether it is a pipeline of a `$facet`, which does not know the order of its rows.
+    pub(super) is_facet: bool,
 }
 
 /// What each shard does for a command, from the leaf to the root, and how its rows reach the router.
@@ -104,7 +106,12 @@ impl<'t> LogicalPlan<'t> {
         parsed: Pipeline,
         summary: Option<Summary>,
     ) -> LogicalPlan<'t> {
-        LogicalPlan { exchange: read.map(Exchange::new), nodes: node::of_pipeline(given, parsed), summary }
+        LogicalPlan {
+            exchange: read.map(Exchange::new),
+            nodes: node::of_pipeline(given, parsed),
+            summary,
+            is_facet: false,
+        }
     }
 
     /// The stages of the router.

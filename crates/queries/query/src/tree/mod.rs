@@ -27,7 +27,7 @@ pub use part::{ShardStages, StageSpec};
 type Rule = fn(&mut LogicalPlan<'_>, &Variables) -> Result<()>;
 
 /// The rules, in the order in which they are applied.
-const RULES: [Rule; 15] = [
+const RULES: [Rule; 16] = [
     filters::filter_early,
     reorder::keep_last_sort,
     reorder::limit_early,
@@ -37,6 +37,7 @@ const RULES: [Rule; 15] = [
     pushdown::filter_into_read,
     pushdown::sort_into_read,
     pushdown::limit_into_read,
+    reorder::order_ties,
     pushdown::declare_demand,
     pushdown::split_blocking_stage,
     pushdown::map_on_shards,

@@ -101,7 +101,7 @@ impl ShardStages {
                     }
                 }
                 (Stage::Sort { spec, .. }, Role::Top(limit)) if is_last => {
-                    Stage::Sort { spec, limit: Some(*limit) }
+                    Stage::Sort { spec, limit: Some(*limit), orders_ties: true }
                 }
                 _ => return Err(invalid()),
             });

@@ -167,8 +167,8 @@ impl<'t> LogicalPlan<'t> {
         is_shared: bool,
         variables: &Variables,
     ) -> Result<(Vec<StageSpec>, LogicalPlan<'t>)> {
-        let plan = LogicalPlan::new(None, given, Pipeline::parse_continuation(given, variables)?, None)
-            .optimized(variables)?;
+        let plan = LogicalPlan::new(None, given, Pipeline::parse_continuation(given, variables)?, None);
+        let plan = LogicalPlan { is_facet: true, ..plan }.optimized(variables)?;
         let mut plan = LogicalPlan { exchange: is_shared.then(|| Exchange::new(Box::default())), ..plan };
         split_blocking_stage(&mut plan, variables)?;
         Ok((plan.exchange.take().map(|exchange| exchange.stages).unwrap_or_default(), plan))

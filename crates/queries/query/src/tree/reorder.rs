@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 
 use base::Result;
 use document::Variables;
+use document::filter::is_by_distance;
 use document::metadata::MetadataField;
 use document::pipeline::{RouterStage, Stage};
 use document::sort::SortSpec;
 
-use super::logical::LogicalPlan;
+use super::logical::{Exchange, LogicalPlan, Merge};
 use super::node::{Node, Text};
 
 pub(super) fn keep_last_sort(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()> {
@@ -63,6 +64,26 @@ pub(super) fn bound_sorts(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<(
     for position in 0..nodes.len() {
         if let [Node { stage: Stage::Sort { limit, .. }, .. }, later @ ..] = &mut nodes[position..] {
             *limit = rows_needed(later).map(|(rows, _)| rows).or(*limit);
+        }
+    }
+    Ok(())
+}
+
+/// Lets a sort order its ties, unless its rows arrive in a defined order, which it then keeps. The order of a read without a sort
+/// depends on its plan and its shards, and so does that of groups.
+pub(super) fn order_ties(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()> {
+    let is_sorted = |exchange: &Exchange| {
+        exchange.read.sort.is_some()
+            || exchange.merge == Merge::Sorted
+            || exchange.read.filter.as_ref().is_some_and(|filter| is_by_distance(filter.as_doc()))
+    };
+    let mut is_ordered = plan.exchange.as_ref().map_or(!plan.is_facet, is_sorted);
+    for node in &mut plan.nodes {
+        match &mut node.stage {
+            Stage::Sort { orders_ties, .. } => *orders_ties = !std::mem::replace(&mut is_ordered, true),
+            Stage::VectorSearch(_) | Stage::BucketAuto(_) => is_ordered = true,
+            Stage::Group(_) | Stage::Router(RouterStage::UnionWith(_)) => is_ordered = false,
+            _ => {}
         }
     }
     Ok(())

@@ -3,18 +3,21 @@
 //! Each operation is timed with short delays, with longer links, and with slower disks. The differences are the counts. Invariant: every
 //! answer is checked.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{NodeId, Timestamp};
 use bson::doc;
-use router::command::{ReadPreference, WriteCommand, WriteStatement};
+use futures::future::try_join_all;
+use router::command::{FindCommand, ReadPreference, WriteCommand, WriteStatement};
 use router::read_time::{Cutoff, ReadAt};
-use router::{OperationContext, ReadBackend, WriteBackend};
+use router::{OperationContext, ReadBackend, Router, WriteBackend};
 use tokio::time::Instant;
 
 use super::Outcome;
-use super::fixture::{ANCHOR, Fixture, PARTICIPANT, context_at, expect, find_all, insertion};
+use super::fixture::{ANCHOR, Fixture, OTHER_ROUTER, PARTICIPANT, context_at, expect, find_all, insertion};
 use super::sessions::Session;
 use super::statements::{HALVES, create_halves};
 use crate::cluster::client::{namespace, update_statement};
@@ -27,8 +30,12 @@ const STEP_MS: u64 = 10;
 /// The median of so many runs counts. The first ones teach the router what pays.
 const RUNS: usize = 9;
 
-/// What is timed, in the order of [`run_each`].
-const STEPS: [&str; 12] = [
+/// So many clients take turns with their transfers.
+const PAYERS: u32 = 50;
+const TRANSFER_INTERVAL: Duration = Duration::from_millis(5);
+
+/// What is timed, in the order of [`run_each`], and then [`sum_beside_transfers`].
+const STEPS: [&str; 14] = [
     "insert",
     "update by _id",
     "ordered insert in two shards",
@@ -41,6 +48,8 @@ const STEPS: [&str; 12] = [
     "causal read",
     "read, now and then",
     "read, one after the other",
+    "read of two shards",
+    "the same beside 200 transfers a second",
 ];
 
 /// Reports the counts of a client of this node as figures.
@@ -49,6 +58,10 @@ pub(super) async fn count(fixture: &Fixture, node: NodeId) -> Outcome {
     fixture.upgrade().await?;
     let (sides, mut session, mut medians) =
         (create_halves(fixture).await?, fixture.session(node), Vec::new());
+    for (payer, side) in (0..PAYERS).flat_map(|payer| sides.map(|side| (payer, side))) {
+        let seat = format!("{payer} {side}");
+        fixture.write(HALVES, insertion(&doc! { "_id": &seat, "side": side, "seat": &seat, "n": 0 })).await?;
+    }
     let members = world.members();
     let links = BTreeSet::from_iter(
         members.iter().flat_map(|from| members.iter().map(|to| (*from, *to))).filter(|(from, to)| from != to),
@@ -65,12 +78,14 @@ pub(super) async fn count(fixture: &Fixture, node: NodeId) -> Outcome {
             let mut times = Vec::from_iter(runs.iter().filter_map(|run| run.get(step).copied()));
             times.select_nth_unstable(RUNS / 2).1.as_secs_f64() * 1e3
         };
-        medians.push(Vec::from_iter((0..STEPS.len()).map(median)));
+        let mut typical = Vec::from_iter((0..STEPS.len() - 1).map(median));
+        typical.push(sum_beside_transfers(fixture, node, sides).await?.as_secs_f64() * 1e3);
+        medians.push(typical);
     }
     let [usual, far, slow] = &medians[..] else { unreachable!("one for each of the delays") };
     for (((step, usual), far), slow) in STEPS.iter().zip(usual).zip(far).zip(slow) {
         let count = |longer: &f64| ((longer - usual) / STEP_MS as f64).round() as i64;
-        world.figure(format!("{step:38}{} r + {} f", count(far), count(slow)));
+        world.figure(format!("{step:40}{} r + {} f", count(far), count(slow)));
     }
     Ok(())
 }
@@ -128,7 +143,44 @@ async fn run_each(
     let began = Instant::now();
     read().await?;
     times.push(began.elapsed());
+    timed(&mut times, check_sum(fixture, node)).await?;
     Ok(times)
+}
+
+async fn check_sum(fixture: &Fixture, node: NodeId) -> Outcome {
+    let command = FindCommand { batch_size: Some(1_000), ..find_all(HALVES) };
+    let find = |router: Arc<Router>| async move { router.find(&context_at(ReadAt::Now), command).await };
+    let accounts = fixture.call(node, find).await?.batch;
+    expect("the sum", accounts.iter().filter_map(|account| account.to_document().get_i32("n").ok()).sum(), 0)
+}
+
+/// The mean time of a read of all accounts.
+async fn sum_beside_transfers(fixture: &Fixture, node: NodeId, sides: [i32; 2]) -> Outcome<Duration> {
+    const READS: u32 = 20;
+    let (has_ended, start) = (&Cell::new(false), Instant::now());
+    let pay = async |payer: u32| -> Outcome {
+        let mut session = fixture.session(OTHER_ROUTER);
+        for turn in (0..).take_while(|_| !has_ended.get()) {
+            tokio::time::sleep_until(start + TRANSFER_INTERVAL * (turn * PAYERS + payer)).await;
+            for (side, amount) in sides.into_iter().zip([1, -1]) {
+                let account = doc! { "_id": format!("{payer} {side}"), "side": side };
+                session.update(HALVES, account, doc! { "$inc": { "n": amount } }).await?;
+            }
+            expect("whether it is committed", session.commit().await, true)?;
+            session.renew();
+        }
+        Ok(())
+    };
+    let read = async {
+        let mut times = Vec::new();
+        for _ in 0..READS {
+            sleep_ms(fixture.world.choose(5)).await;
+            timed(&mut times, check_sum(fixture, node)).await?;
+        }
+        has_ended.set(true);
+        Ok(times.iter().sum::<Duration>() / READS)
+    };
+    Ok(futures::try_join!(try_join_all((0..PAYERS).map(pay)), read)?.1)
 }
 
 /// Notes the time of a step, which begins when the background work of the last one is over.

@@ -16,6 +16,8 @@ use router::{CursorBackend, DefinitionBackend, MonitoringBackend, ReadBackend, W
 use super::Outcome;
 use super::fixture::{Fixture, expect, insertion};
 use crate::cluster::client::{encode, namespace, update_statement};
+use crate::cluster::cursors::has_lost_view;
+use crate::rpc::CallFailure;
 use crate::world::network::NetworkConditions;
 use crate::world::sleep_ms;
 
@@ -57,7 +59,9 @@ pub(super) async fn it_is_converted_and_packed_during_crashes_and_splits(fixture
         fixture.split(SERIES).await
     };
     let operator = async { try_join!(upgrade, crashes, split).map(|_| is_over.set(true)) };
-    let cursors = try_join_all([None, Some(doc! { "t": -1 })].map(|sort| read_lasting(fixture, sort)));
+    let cursors = try_join_all(
+        [None, Some(doc! { "t": -1 }), Some(doc! { "_id": -1 })].map(|sort| read_lasting(fixture, sort)),
+    );
     try_join!(operator, cursors, keep_changing(fixture, &is_over))?;
 
     sleep_ms(5_000).await;
@@ -94,7 +98,7 @@ async fn keep_changing(fixture: &Fixture, is_over: &Cell<bool>) -> Outcome {
         write(fixture, vec![update]).await?;
         rounds.values_mut().for_each(|round| *round += 1);
         let found = read(fixture, ReadSpec::matching(encode(&doc! { "m.source": CHANGING })), 0).await?;
-        expect("the changing measurements", found, Vec::from_iter(rounds.clone()))?;
+        expect("the changing measurements", found, Some(Vec::from_iter(rounds.clone())))?;
         next += 12;
     }
     Ok(())
@@ -103,11 +107,19 @@ async fn keep_changing(fixture: &Fixture, is_over: &Cell<bool>) -> Outcome {
 async fn read_lasting(fixture: &Fixture, sort: Option<Document>) -> Outcome {
     let lasting = ReadSpec::matching(encode(&doc! { "m.source": { "$ne": CHANGING } }));
     let found = read(fixture, ReadSpec { sort: sort.as_ref().map(encode), ..lasting }, 4_000).await?;
-    expect("the measurements of a cursor", found, (0..LASTING).map(|number| (number, 0)).collect())
+    match found {
+        // An update can change the place of a measurement in any other order.
+        None if sort.is_none_or(|sort| !sort.contains_key("_id")) => Ok(()),
+        _ => expect(
+            "the measurements of a cursor",
+            found,
+            Some((0..LASTING).map(|number| (number, 0)).collect()),
+        ),
+    }
 }
 
-/// The sorted numbers and rounds of a cursor that pauses between its batches.
-async fn read(fixture: &Fixture, read: ReadSpec, pause_ms: u64) -> Outcome<Vec<(i32, i32)>> {
+/// The sorted numbers and rounds of a cursor that pauses between its batches. `None` if it has lost its view.
+async fn read(fixture: &Fixture, read: ReadSpec, pause_ms: u64) -> Outcome<Option<Vec<(i32, i32)>>> {
     let (batch_size, mut found) = (Some(110), Vec::new());
     let find = FindCommand { batch_size, ..FindCommand::new(namespace(SERIES), read) };
     let mut reply = fixture.command(|router, cx| async move { router.find(&cx, find).await }).await?;
@@ -118,8 +130,12 @@ async fn read(fixture: &Fixture, read: ReadSpec, pause_ms: u64) -> Outcome<Vec<(
         let Some(cursor) = reply.cursor else { break };
         fixture.world.pause(pause_ms).await;
         let more = GetMoreCommand { cursor, namespace: reply.namespace, batch_size };
-        reply = fixture.command(|router, cx| async move { router.get_more(&cx, more).await }).await?;
+        reply =
+            match fixture.command(|router, cx| async move { Ok(router.get_more(&cx, more).await) }).await? {
+                Err(error) if has_lost_view(&error) => return Ok(None),
+                reply => reply.map_err(CallFailure::Refused)?,
+            };
     }
     found.sort_unstable();
-    Ok(found)
+    Ok(Some(found))
 }

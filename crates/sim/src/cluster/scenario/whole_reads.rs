@@ -7,7 +7,10 @@ use std::sync::Arc;
 use base::{NodeId, Result};
 use bson::{Bson, Document, doc};
 use futures::future::try_join_all;
-use router::command::{AggregateCommand, CountCommand, CursorReply, FindCommand, GetMoreCommand, ReadSpec};
+use router::command::{
+    AggregateCommand, CountCommand, CursorReply, FindCommand, GetMoreCommand, ReadMode, ReadPreference,
+    ReadSpec,
+};
 use router::{CursorBackend, FIRST_NODE, OperationContext, ReadBackend, Router};
 
 use super::Outcome;
@@ -15,7 +18,9 @@ use super::fixture::{
     ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, find_all, insertion,
 };
 use crate::cluster::client::{encode, namespace};
+use crate::cluster::cursors::has_lost_view;
 use crate::rpc::CallFailure;
+use crate::world::network::NetworkConditions;
 use crate::world::sleep_ms;
 
 const ACCOUNTS: i32 = 8;
@@ -42,13 +47,13 @@ async fn open_accounts(fixture: &Fixture) -> Outcome {
     Ok(())
 }
 
-/// A primary may crash meanwhile, or a shard may be split. The first node has copies, and gets leases.
+/// A primary may crash meanwhile, a shard may be split, or secondaries may lag. The first node has copies, and gets leases.
 async fn count_beside_transfers(fixture: &Fixture) -> Outcome {
     let (world, has_ended) = (&fixture.world, Cell::new(false));
     let (trouble, pause_ms) = (world.choose(4), world.pick(&[0, 10, 100]));
-    // A join that stays open may fail at the first transaction of its collection.
-    while !transfer(fixture, 0, 1).await {}
     let transfers = async {
+        // The first transaction of the collection may come during a cursor.
+        sleep_ms(world.choose(100)).await;
         while !has_ended.get() {
             let [one, other] = [(); 2].map(|()| world.choose(ACCOUNTS as u64) as i32);
             transfer(fixture, one, other).await;
@@ -59,9 +64,13 @@ async fn count_beside_transfers(fixture: &Fixture) -> Outcome {
     let reader = async |node| -> Outcome {
         for _ in 0..40 {
             let way = world.choose(5);
-            // A cursor that loses its view continues in a newer one.
-            let batch_size = (trouble > 1 && world.chance(30)).then_some(2);
-            expect(&format!("the coins of read {way}"), count(fixture, node, way, batch_size).await?, COINS)?;
+            let batch_size = world.chance(30).then_some(2);
+            // Without a primary, a read on secondaries does without its snapshot.
+            let mode = if trouble > 1 && world.chance(30) { ReadMode::Secondary } else { ReadMode::Primary };
+            match count(fixture, (node, mode), way, batch_size).await {
+                Err(CallFailure::Refused(error)) if trouble == 0 && has_lost_view(&error) => {}
+                coins => expect(&format!("the coins of read {way} on a {mode:?}"), coins?, COINS)?,
+            }
             sleep_ms(world.choose(10)).await;
         }
         Ok(())
@@ -76,6 +85,7 @@ async fn count_beside_transfers(fixture: &Fixture) -> Outcome {
         match trouble {
             0 => fixture.crash(PARTICIPANT_NODE).await,
             1 => fixture.split(PARTICIPANT).await?,
+            2 => world.network.set_conditions(NetworkConditions { delay_ms: 40, ..Default::default() }),
             _ => {}
         }
         Ok(())
@@ -104,7 +114,12 @@ async fn transfer(fixture: &Fixture, one: i32, other: i32) -> bool {
 }
 
 /// The coins, as one of several reads finds them.
-async fn count(fixture: &Fixture, node: NodeId, way: u64, batch_size: Option<u64>) -> Outcome<i32> {
+async fn count(
+    fixture: &Fixture,
+    (node, mode): (NodeId, ReadMode),
+    way: u64,
+    batch_size: Option<u64>,
+) -> Result<i32, CallFailure> {
     let among = |operator: &str| doc! { "$match": { "_id": { operator: COINS } } };
     let pipeline = match way {
         2 => vec![doc! { "$group": { "_id": Bson::Null, "n": { "$sum": "$n" } } }],
@@ -117,7 +132,9 @@ async fn count(fixture: &Fixture, node: NodeId, way: u64, batch_size: Option<u64
         ],
     };
     let read = move |router: Arc<Router>| async move {
-        let (cx, namespace) = (OperationContext::default(), namespace(PARTICIPANT));
+        let reads = ReadPreference { mode, ..ReadPreference::default() };
+        let (cx, namespace) =
+            (OperationContext { reads, ..OperationContext::default() }, namespace(PARTICIPANT));
         let first = match way {
             0 => {
                 let read = ReadSpec::matching(encode(&doc! { "n": 1 }));
@@ -136,7 +153,7 @@ async fn count(fixture: &Fixture, node: NodeId, way: u64, batch_size: Option<u64
         };
         Ok(rows_of(&router, first).await?.iter().filter_map(|row| row.get_i32("n").ok()).sum())
     };
-    Ok(fixture.call(node, read).await?)
+    fixture.call(node, read).await
 }
 
 async fn rows_of(router: &Router, mut reply: CursorReply) -> Result<Vec<Document>> {

@@ -18,6 +18,7 @@ use router::{CursorBackend, ExecutionBackend, OperationContext, ReadBackend, Rou
 
 use super::model::{COMMON_WORD, Change, Model, Possible, Query, Scan, Version, exactly};
 use crate::cluster::client::{Client, THINGS, Write, delete_statement, encode, namespace, update_statement};
+use crate::cluster::cursors::has_lost_view;
 use crate::cluster::transactions::Ended;
 use crate::rpc::{CallFailure, call_router};
 
@@ -234,6 +235,8 @@ impl SearchClient<'_> {
             (ReadAt::Snapshot(_), Some(Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD))
             | (ReadAt::Snapshot(Some(_)), Some(Code::INVALID_OPTIONS))
             | (_, Some(Code::CURSOR_NOT_FOUND)) => {}
+            // A long search reads a snapshot, which a replica does not take along when it moves.
+            (ReadAt::Now, _) if matches!(&failure, CallFailure::Refused(error) if has_lost_view(error)) => {}
             (ReadAt::Transaction(_), _) => self.client.after_statement(failure).await,
             _ => self.client.wait_after(&failure).await,
         }

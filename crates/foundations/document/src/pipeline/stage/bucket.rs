@@ -143,7 +143,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
     let buckets = Some(Arc::new(Buckets { boundaries, default }));
     out.push(Stage::Group(Group { id, buckets, fields, packs_states: false }));
     let keys = vec![(Path::parse("_id"), SortDirection::Ascending)];
-    out.push(Stage::Sort { spec: SortSpec { keys }, limit: None });
+    out.push(Stage::sort(SortSpec { keys }));
     Ok(())
 }
 

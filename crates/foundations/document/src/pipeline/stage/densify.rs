@@ -102,7 +102,7 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
         keys.extend(partition_by.iter().map(|path| (path.clone(), SortDirection::Ascending)));
     }
     keys.push((field.clone(), SortDirection::Ascending));
-    out.push(Stage::Sort { spec: SortSpec { keys }, limit: None });
+    out.push(Stage::sort(SortSpec { keys }));
     out.push(Stage::Densify(Densify { field, partition_by, step, bounds }));
     Ok(())
 }

@@ -85,6 +85,8 @@ pub enum Stage {
         spec: SortSpec,
         /// How many rows the following stages need, if they limit it.
         limit: Option<u64>,
+        /// Whether equal keys are ordered by `_id`, because the rows arrive in no defined order. Only a plan sets it.
+        orders_ties: bool,
     },
     /// Gives sorted rows their keys as metadata. Only a plan creates it.
     SortKey(SortSpec),
@@ -245,6 +247,11 @@ fn alternative(name: &str) -> Option<&'static str> {
 }
 
 impl Stage {
+    /// A stable sort of all rows.
+    pub fn sort(spec: SortSpec) -> Stage {
+        Stage::Sort { spec, limit: None, orders_ties: false }
+    }
+
     /// Whether the stage processes each row independently, so that a shard can run it.
     pub fn is_local(&self) -> bool {
         match self {
@@ -424,7 +431,9 @@ impl Stage {
             Stage::PartialGroup(group) => Box::new(GroupStep::new(group.clone(), Part::Shard)),
             Stage::MergeGroups(group) => Box::new(GroupStep::new(group.clone(), Part::Router)),
             Stage::PartialFacets(pipelines) => Box::new(partial_facets::PartialFacetsStep::new(pipelines)),
-            Stage::Sort { spec, limit } => Box::new(sort::SortStep::new(spec.clone(), *limit)),
+            Stage::Sort { spec, limit, orders_ties } => {
+                Box::new(sort::SortStep::new(spec.clone(), *limit, *orders_ties))
+            }
             Stage::SortKey(spec) => RowByRow::boxed(sort_key::SortKeyStep(spec.clone())),
             Stage::Limit(count) => Box::new(limit::LimitStep::new(*count)),
             Stage::Skip(count) => Box::new(skip::SkipStep::new(*count)),

@@ -1,6 +1,6 @@
 //! `$sort`: sorts all rows. With a limit after it, it holds only the first rows.
 //!
-//! Invariant: the sort is stable.
+//! Invariant: the sort is stable. If it orders ties, that matters only for rows with the same `_id` (`docs/decisions/161-ties.md`).
 
 use base::{Code, Error, Result};
 
@@ -24,7 +24,7 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
     }
     let spec = SortSpec::parse(document)?;
     if !spec.is_empty() {
-        out.push(Stage::Sort { spec, limit: None });
+        out.push(Stage::sort(spec));
     }
     Ok(())
 }
@@ -32,14 +32,15 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
 pub(super) struct SortStep {
     spec: SortSpec,
     limit: Option<u64>,
+    orders_ties: bool,
     sorter: Sorter,
     /// `None` until the input has ended.
     output: Option<Output>,
 }
 
 impl SortStep {
-    pub(super) fn new(spec: SortSpec, limit: Option<u64>) -> SortStep {
-        SortStep { spec, limit, sorter: Sorter::new(limit), output: None }
+    pub(super) fn new(spec: SortSpec, limit: Option<u64>, orders_ties: bool) -> SortStep {
+        SortStep { spec, limit, orders_ties, sorter: Sorter::new(limit), output: None }
     }
 }
 
@@ -51,8 +52,14 @@ impl Step for SortStep {
                 self.spec.keep_best(&mut batch, limit, self.sorter.last_key(), cx.collation());
             }
             for row in batch.take_written().into_rows() {
-                let key =
+                let mut key =
                     self.spec.key_with(row.as_doc(), row.metadata().map(AsRef::as_ref), cx.collation())?;
+                if self.orders_ties {
+                    crate::key::encode(
+                        &row.as_doc().get("_id").unwrap_or(Value::Document(row.as_doc())),
+                        &mut key,
+                    );
+                }
                 self.sorter.add(key, row, cx)?;
             }
         }

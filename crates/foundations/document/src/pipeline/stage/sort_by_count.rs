@@ -45,7 +45,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
         fields: vec![count],
     }));
     let keys = vec![(Path::parse("count"), SortDirection::Descending)];
-    out.push(Stage::Sort { spec: SortSpec { keys }, limit: None });
+    out.push(Stage::sort(SortSpec { keys }));
     Ok(())
 }
 

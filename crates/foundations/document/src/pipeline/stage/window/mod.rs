@@ -128,7 +128,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
     };
     keys.extend(order.into_iter().filter(|(path, _)| Some(path) != partition_path));
     if !keys.is_empty() {
-        out.push(Stage::Sort { spec: SortSpec { keys }, limit: None });
+        out.push(Stage::sort(SortSpec { keys }));
     }
     let has_computed_partition = partition_path.is_some_and(|path| path.first() == PARTITION_FIELD);
     let stage = WindowFields { has_computed_partition, order_by, fields, partition_by };
