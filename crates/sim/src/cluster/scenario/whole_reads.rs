@@ -85,7 +85,7 @@ async fn count_beside_transfers(fixture: &Fixture) -> Outcome {
         match trouble {
             0 => fixture.crash(PARTICIPANT_NODE).await,
             1 => fixture.split(PARTICIPANT).await?,
-            2 => world.network.set_conditions(NetworkConditions { delay_ms: 40, ..Default::default() }),
+            2 => _ = world.network.set_conditions(NetworkConditions { delay_ms: 40, ..Default::default() }),
             _ => {}
         }
         Ok(())
