@@ -27,9 +27,6 @@ const BRIEF_IDLE: Duration = Duration::from_secs(10);
 /// A read time that is still used at this age is pushed out later than others. Most transactions have ended by then.
 pub const LASTING_AGE: Duration = Duration::from_millis(250);
 
-/// A router renews a lasting read time more often than this.
-const IN_USE_FOR: Duration = Duration::from_secs(30);
-
 /// For how long a read time is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
@@ -142,15 +139,14 @@ impl ReadTimes {
         Some((view, state.downcast().expect("all replicas of a shard have the same state machine")))
     }
 
-    /// The states that are kept of a shard for read times that are still in use, or too young to tell.
+    /// The states that are kept of a shard for read times that are lasting, or too young to tell.
     pub(crate) fn in_use<S: Any + Send + Sync>(
         &self,
         shard: ShardId,
         now: MonoTime,
     ) -> Vec<(Timestamp, Arc<S>)> {
-        let is_in_use = |open: &OpenTime| match open.used.since(open.opened) >= LASTING_AGE {
-            true => now.since(open.used) < IN_USE_FOR,
-            false => now.since(open.opened) < 4 * LASTING_AGE,
+        let is_in_use = |open: &OpenTime| {
+            open.used.since(open.opened) >= LASTING_AGE || now.since(open.opened) < 4 * LASTING_AGE
         };
         let open = self.open.lock();
         let kept = open.iter().filter(|(_, open)| is_in_use(open));

@@ -70,6 +70,8 @@ pub enum Feature {
     StoredMarks,
     /// A router keeps the cursors of shards open for as long as it needs them.
     RenewedCursors,
+    /// A read at a time asks the anchor of a prepared transaction whether it was committed by then.
+    AnchorsAsked,
 }
 
 impl Feature {
@@ -97,7 +99,7 @@ impl Feature {
             | Feature::TieOrder
             | Feature::HiddenSnapshots
             | Feature::SpreadValues => 30,
-            Feature::StoredMarks | Feature::RenewedCursors => 31,
+            Feature::StoredMarks | Feature::RenewedCursors | Feature::AnchorsAsked => 31,
         })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{CollectionId, Epoch, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
-use catalog::{CollectionRecord, LoadSplit, ReplicaPlacement, ShardMap, ShardPlacement};
+use catalog::{CollectionRecord, KeyChoice, LoadSplit, ReplicaPlacement, ShardMap, ShardPlacement};
 use document::{HashRange, ShardKey};
 
 use crate::support::server::TestServer;
@@ -30,21 +30,38 @@ fn shrunk(load_split: Option<LoadSplit>) -> CollectionRecord {
     }
 }
 
-/// The calls of the first round, which begins after ten seconds of simulated time.
-fn first_round(record: CollectionRecord) -> Vec<String> {
+/// The calls in so much simulated time. The first round begins after ten seconds.
+fn calls(record: CollectionRecord, seconds: u64) -> Vec<String> {
     let server = TestServer::start(wire::Settings::default());
     server.recorder.key_candidates.lock().push(Arc::new(record));
     server.runtime.block_on(async {
         tokio::time::pause();
         let watching = Box::pin(advice::KeyChooser(&server.state.monitor).run());
-        tokio::time::timeout(Duration::from_secs(15), watching).await.expect_err("does not end");
+        tokio::time::timeout(Duration::from_secs(seconds), watching).await.expect_err("does not end");
     });
     server.recorder.calls.lock().clone()
 }
 
 #[test]
 fn only_a_collection_that_was_split_for_its_load_keeps_its_key_after_a_shrink() {
-    assert_eq!(first_round(shrunk(None)), ["place shop.orders by None, pinned: false"]);
+    assert_eq!(calls(shrunk(None), 15), ["place shop.orders by None, pinned: false"]);
     let split = LoadSplit { shards: 18, nodes: 9, reason: String::new(), reshard: ReshardId(1) };
-    assert_eq!(first_round(shrunk(Some(split))), Vec::<String>::new());
+    assert_eq!(calls(shrunk(Some(split)), 15), Vec::<String>::new());
+}
+
+#[test]
+fn the_key_of_an_administrator_is_sampled_for_large_values_and_never_given_up() {
+    let record = shrunk(None);
+    let choice = KeyChoice {
+        key: record.shard_key.clone(),
+        reason: String::new(),
+        at_ms: i64::MAX,
+        number: 1,
+        reshards: 0,
+        is_pinned: true,
+        may_revert: false,
+    };
+    let calls = calls(CollectionRecord { key_choice: Some(choice), ..record }, 200);
+    assert!(calls.iter().any(|call| call.contains("$sample")), "{calls:?}");
+    assert!(!calls.iter().any(|call| call.starts_with("place")), "{calls:?}");
 }

@@ -93,6 +93,7 @@ fn stage() -> impl Strategy<Value = Document> {
             doc! { "$project": { "a": 1, "c": "$b" } },
             doc! { "$addFields": { "c": { "$ifNull": ["$c", "$a"] } } },
             doc! { "$unset": "b" },
+            doc! { "$unset": "_id" },
             doc! { "$unwind": "$a" },
             doc! { "$unwind": { "path": "$c", "preserveNullAndEmptyArrays": true } },
             doc! { "$replaceWith": { "a": "$b", "b": "$a" } },
@@ -204,10 +205,16 @@ proptest! {
     /// The rows are in the order of the shards, so that results that depend on the order are the same, too.
     #[test]
     fn a_split_pipeline_gives_the_same_result_as_the_whole_pipeline(
-        shards in prop::collection::vec(prop::collection::vec(row(), 0..8), 1..6),
+        mut shards in prop::collection::vec(prop::collection::vec(row(), 0..8), 1..6),
         stages in prop::collection::vec(stage(), 0..6),
     ) {
-        let whole = run_rows(&planned(None, &stages).1, sent(shards.concat()));
+        for (id, row) in (0..).zip(shards.iter_mut().flatten()) {
+            *row = doc! { "_id": id }.into_iter().chain(row.clone()).collect();
+        }
+        // Like a collection, a facet has its rows in no defined order.
+        let given = Vec::from_iter(stages.iter().map(Bson::from));
+        let (_, plan) = LogicalPlan::of_facet(&given, false, &Variables::default())?;
+        let whole = run_rows(&plan.into_stages(), sent(shards.concat()));
         let parts = divided(&stages, &shards);
         let (Ok(whole), Ok(parts)) = (&whole, &parts) else {
             prop_assert_eq!(whole.is_ok(), parts.is_ok());

@@ -21,9 +21,9 @@ const BATCH: u64 = 2;
 /// Timeout of a whole read, in milliseconds.
 const TIMEOUT_MS: u64 = 60_000;
 
-/// Whether a cursor has ended because it has lost a view or a snapshot, and its data has changed since.
+/// Whether a cursor has ended because it has lost a view or a snapshot, and its data may have changed since.
 pub(super) fn has_lost_view(error: &Error) -> bool {
-    error.code == Code::QUERY_PLAN_KILLED && error.message.contains("because its data has changed")
+    error.code == Code::QUERY_PLAN_KILLED && error.message.contains("because its data may have changed")
 }
 
 impl Client {

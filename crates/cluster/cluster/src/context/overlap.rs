@@ -21,6 +21,8 @@ pub enum Shape {
     Exchange,
     /// It may have several of one shard.
     Join,
+    /// The same, and it opens new ones for each page.
+    Search,
 }
 
 /// What the views of one attempt at a read have reported.
@@ -86,6 +88,11 @@ impl Overlap {
         seen.began = seen.began.min(since);
     }
 
+    /// A time up to which its views have everything.
+    pub fn began(&self) -> MonoTime {
+        self.seen.lock().began
+    }
+
     /// What another node needs for [`Overlap::note_ages`].
     pub fn ages(&self, now: MonoTime) -> Ages {
         let seen = self.seen.lock();
@@ -102,7 +109,8 @@ impl Overlap {
     /// Whether one view may have a transaction that another one lacks.
     pub fn may_be_torn(&self) -> bool {
         let Seen { began, views, latest: [displaced, commit, spanning] } = *self.seen.lock();
-        views > 1 && displaced.max(spanning).max(commit.filter(|_| self.shape == Shape::Join)) >= Some(began)
+        views > 1
+            && displaced.max(spanning).max(commit.filter(|_| self.shape != Shape::Exchange)) >= Some(began)
     }
 
     /// Whether its views may disagree with any other that was opened since the beginning.

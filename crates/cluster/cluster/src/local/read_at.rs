@@ -12,6 +12,7 @@ use base::{Code, Error, HybridClock, LogIndex, NodeId, Result, ShardId, Timestam
 use catalog::Catalog;
 use futures::FutureExt;
 use query::state::ShardState;
+use query::transaction::TransactionId;
 use replica::bugs::Bug;
 use replica::{Lifetime, ReadView, ReplicaHandle, StateMachine};
 
@@ -115,11 +116,7 @@ impl SnapshotReads {
         let timeout = Duration::from_millis(cx.time_left_ms(&self.clock));
         match self.peers.call(primary, request, timeout).await.map_err(unanswered)? {
             PeerReply::Index(index) => Ok(index),
-            other => {
-                let message =
-                    format!("{} sent an unexpected reply: {other:?}", self.catalog.copy().name_of(primary));
-                Err(Error::new(Code::INTERNAL_ERROR, message))
-            }
+            other => Err(self.unexpected(primary, &other)),
         }
     }
 
@@ -144,6 +141,47 @@ impl SnapshotReads {
             replica.announce_commit();
         }
         Ok(index)
+    }
+
+    /// What an anchor had committed at a time, and not forgotten yet. Makes one attempt.
+    pub async fn committed_at(
+        &self,
+        cx: &OperationContext,
+        anchor: ShardId,
+        at: &ReadTime,
+    ) -> Result<Vec<(TransactionId, Timestamp)>> {
+        let first = || Some(self.catalog.copy().placement(anchor)?.1.replicas.first()?.node);
+        let node = self.replicas.known_primary(anchor).or_else(first).unwrap_or(self.node);
+        if node == self.node {
+            return self.committed_here(cx, anchor, at).await;
+        }
+        let request = PeerRequest::CommittedAt(anchor, at.as_known().into_owned());
+        let timeout = Duration::from_millis(cx.time_left_ms(&self.clock));
+        match self.peers.call(node, request, timeout).await.map_err(unanswered)? {
+            PeerReply::Committed(committed) => Ok(committed),
+            other => Err(self.unexpected(node, &other)),
+        }
+    }
+
+    /// The same from this node's replica.
+    pub async fn committed_here(
+        &self,
+        cx: &OperationContext,
+        anchor: ShardId,
+        at: &ReadTime,
+    ) -> Result<Vec<(TransactionId, Timestamp)>> {
+        let replica = self.host.shard(anchor).ok_or_else(|| unanswered(not_here(anchor)))?;
+        match self.read_at(cx, &replica, at).await?.1 {
+            state if state.serves() => {
+                Ok(state.committed.iter().map(|known| (known.id, known.time)).collect())
+            }
+            _ => Err(self.not_kept(at.time, &format!("{anchor} did not serve then"))),
+        }
+    }
+
+    fn unexpected(&self, node: NodeId, reply: &PeerReply) -> Error {
+        let message = format!("{} sent an unexpected reply: {reply:?}", self.catalog.copy().name_of(node));
+        Error::new(Code::INTERNAL_ERROR, message)
     }
 
     /// The catalog at a time.

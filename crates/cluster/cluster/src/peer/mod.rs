@@ -210,6 +210,9 @@ pub enum PeerRequest {
     /// Says that the sender still needs these cursors of shards.
     #[n(140)]
     RenewCursors(#[cbor(n(0), decode_with = "decode_for_each_operation")] Vec<CursorId>),
+    /// Asks which transactions a shard had committed as their anchor at a time, and not forgotten yet.
+    #[n(141)]
+    CommittedAt(#[n(0)] ShardId, #[n(1)] ReadTime),
 }
 
 /// An operation with its context.
@@ -543,6 +546,9 @@ pub enum PeerReply {
     /// How many milliseconds ago the last completed write of the node's Raft log began.
     #[n(125)]
     LogWriteAge(#[n(0)] Option<u64>),
+    /// To `CommittedAt`, each with the time of its commit.
+    #[n(141)]
+    Committed(#[n(0)] Vec<(query::transaction::TransactionId, Timestamp)>),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

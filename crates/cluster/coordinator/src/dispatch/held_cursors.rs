@@ -5,19 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::NodeId;
-use base::versions::Feature;
 use cluster::command::CursorId;
-use cluster::peer::PeerRequest;
 use parking_lot::Mutex;
 
 use super::Dispatcher;
 
 /// The most cursors in one request.
 const RENEWED_MAX: usize = 10_000;
-const RENEWAL_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) type HeldCursors = Arc<Mutex<BTreeSet<(NodeId, CursorId)>>>;
 
@@ -42,19 +38,10 @@ impl Dispatcher {
 
     /// Tells their nodes that they are still needed. Does not wait.
     pub(crate) fn renew_cursors(&self) {
-        let (cluster, held) = (self.cluster(), Vec::from_iter(self.held_cursors.lock().iter().copied()));
+        let held = Vec::from_iter(self.held_cursors.lock().iter().copied());
         for some in held.chunk_by(|one, next| one.0 == next.0).flat_map(|of_node| of_node.chunks(RENEWED_MAX))
         {
-            let (node, ids) = (some[0].0, Vec::from_iter(some.iter().map(|(_, id)| *id)));
-            if node == cluster.node {
-                self.local().reader.cursors().renew(&ids, cluster.clock.monotonic());
-            } else if cluster.catalog.has(Feature::RenewedCursors) {
-                let peers = Arc::clone(&cluster.peers);
-                cluster.spawner.spawn(Box::pin(async move {
-                    // Several renewals follow before a cursor expires.
-                    let _ = peers.call(node, PeerRequest::RenewCursors(ids), RENEWAL_WAIT).await;
-                }));
-            }
+            self.client.renew_cursors(some[0].0, some.iter().map(|(_, id)| *id).collect());
         }
     }
 }

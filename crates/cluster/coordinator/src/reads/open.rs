@@ -12,7 +12,7 @@ use cluster::command::{ReadSpec, ScanCommand};
 use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::Operation;
 use document::memory::decoded_bytes;
-use document::pipeline::operator::{NextBatch, Operator, Tree, Values};
+use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
 use document::pipeline::{
     Fusion, Pipeline, RouterStage, Row, SEARCH_META, SearchStage, Source, Stage, mentions_search_meta,
 };
@@ -116,10 +116,6 @@ impl Query {
         if let Some(input) = self.fusion_input {
             Fusion::rank(input, &mut parsed);
         }
-        if let Some(projection) = &self.late_projection {
-            let read = ReadSpec { projection: Some(projection.clone()), ..ReadSpec::default() };
-            parsed.stages.extend(read.parse_projection(variables)?.map(Stage::Project));
-        }
         Ok(parsed)
     }
 
@@ -145,7 +141,14 @@ pub(super) fn open<'a>(
         let relation = if cx.switch_to_reserve() { None } else { relation };
         let variables = cx.for_parsing(scope.variables());
         let parsed = query.parse(&variables)?;
-        let tree = Opening { cx, scope, query, parsed, variables: &variables }.tree(relation).await?;
+        let late = query.late_projection.clone().map(|projection| {
+            ReadSpec { projection: Some(projection), ..ReadSpec::default() }.parse_projection(&variables)
+        });
+        let late = late.transpose()?.flatten();
+        let mut tree = Opening { cx, scope, query, parsed, variables: &variables }.tree(relation).await?;
+        if let Some(projection) = late {
+            tree = Apply::tree(tree, &[Stage::Project(projection)]);
+        }
         Ok(if variables.memory.used() > FREE_BYTES {
             Box::new(Reserved { tree, _variables: variables })
         } else {
@@ -204,7 +207,8 @@ impl Opening<'_> {
     }
 
     async fn on_collection(self, record: &Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
-        let Query { namespace, read, pipeline, summary, single_batch, trace, .. } = self.query;
+        let Query { namespace, read, pipeline, summary, single_batch, late_projection, trace, .. } =
+            self.query;
         let (reads, cx) = (&self.cx.reads, &self.cx.operation);
 
         let given = pipeline.as_deref().unwrap_or_default();
@@ -226,7 +230,7 @@ impl Opening<'_> {
         let mut request = Request::of_read(kind, record, &exchange.read, exchange.filter.as_deref())?;
         // A chunk has only some of the documents with a key.
         request.keys.take_if(|_| chunk.is_some());
-        let keep = !single_batch || pipeline.is_some();
+        let keep = !single_batch || pipeline.is_some() || late_projection.is_some();
         let scan = ScanCommand {
             keep,
             stages: pipeline.is_some().then_some(exchange.stages),

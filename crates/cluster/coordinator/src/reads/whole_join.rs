@@ -68,7 +68,7 @@ pub(super) fn writes(pipeline: &[Bson]) -> bool {
 pub(super) fn without_repetition(error: Error) -> Error {
     match error.code {
         Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD => {
-            let message = "The query has ended, because its data has changed, and a restart, a moved shard or a lack of disk \
+            let message = "The query has ended, because its data may have changed, and a restart, a moved shard or a lack of disk \
                            space has ended the snapshot that it was reading. Repeat the query";
             Error::new(Code::QUERY_PLAN_KILLED, message)
         }
@@ -113,7 +113,7 @@ impl<'a> Join<'a> {
     /// Runs the query until an attempt counts.
     pub(super) async fn run<T: Send>(&self, run: Run<'_, T>) -> Result<T> {
         let (dispatcher, cx, first) = (self.dispatcher, self.cx, &self.collections[0]);
-        let readers = (first.id, Shape::Join);
+        let readers = (first.id, if self.searches { Shape::Search } else { Shape::Join });
         if !(dispatcher.expects_overlap(readers) && self.may_take_snapshot().await) {
             let overlap = &self.watch();
             let attempt = || run(self.watched(overlap, ReadAt::Now));

@@ -113,6 +113,13 @@ impl Router {
                 PeerRequest::CloseShard { shard, at } => {
                     self.cluster.snapshots.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }
+                PeerRequest::CommittedAt(anchor, at) => {
+                    let cx = cluster::OperationContext::default();
+                    let committed = self.cluster.snapshots.committed_here(&cx, anchor, &at).await;
+                    committed
+                        .map(PeerReply::Committed)
+                        .map_err(|error| PeerFailure::Refused { error, primary: None })
+                }
                 PeerRequest::HoldTransaction(owner) => {
                     Ok(PeerReply::Running(self.cluster.transactions.hold_here(owner)))
                 }

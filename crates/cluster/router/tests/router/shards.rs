@@ -404,8 +404,8 @@ async fn a_cursor_returns_every_document_once_during_splits_merges_and_a_new_sha
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cursor_returns_the_first_array_of_its_index_once_in_a_newer_view() {
-    for (nodes, shards) in [(1, 1), (3, 12)] {
+async fn a_cursor_without_its_view_continues_unless_a_document_may_have_changed_its_place() {
+    for (nodes, shards, is_written) in [(1, 1, false), (1, 1, true), (3, 12, false), (3, 12, true)] {
         let cluster = Cluster::start(nodes, SUPPORTED).await;
         let (node, cx) = (cluster.node(1), &OperationContext::default());
         let request = ShardRequest {
@@ -425,10 +425,13 @@ async fn a_cursor_returns_the_first_array_of_its_index_once_in_a_newer_view() {
             node.router().write(cx, command).await.expect("inserts");
         };
         insert((0..2_000).map(|id| doc! { "_id": id, "a": id }).collect()).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
         let read = ReadSpec { sort: Some(encode(&doc! { "a": 1 })), ..matching(doc! { "a": { "$gte": 0 } }) };
         let command = FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) };
         let mut reply = node.router().find(cx, command).await.expect("finds");
-        insert(vec![doc! { "_id": 2_000, "a": [3_000, 4_000, 5_000] }]).await;
+        if is_written {
+            insert(vec![doc! { "_id": 2_000, "a": [3_000, 4_000, 5_000] }]).await;
+        }
         // Views are released only if the disk lacks space.
         (1..=nodes).for_each(|number| cluster.set_free_mib(number, 1));
         let mut pinned =
@@ -436,12 +439,16 @@ async fn a_cursor_returns_the_first_array_of_its_index_once_in_a_newer_view() {
         tokio::time::sleep(Duration::from_millis(READ_VIEW_AGE_MS_MAX)).await;
         pinned.iter_mut().for_each(|(number, pinned)| cluster.node(*number).router().limit_pinned(pinned));
         let mut seen = Vec::from_iter(reply.batch.iter().map(DocBuf::to_document));
-        while let Some(cursor) = reply.cursor {
-            let command = GetMoreCommand { cursor, namespace: reply.namespace, batch_size: Some(500) };
-            reply = node.router().get_more(cx, command).await.expect("continues");
-            seen.extend(reply.batch.iter().map(DocBuf::to_document));
-        }
-        assert_eq!(ids(&seen), Vec::from_iter(0..=2_000), "{shards} shards");
+        let rest = async {
+            while let Some(cursor) = reply.cursor {
+                let command = GetMoreCommand { cursor, namespace: reply.namespace, batch_size: Some(500) };
+                reply = node.router().get_more(cx, command).await.map_err(|error| error.code)?;
+                seen.extend(reply.batch.iter().map(DocBuf::to_document));
+            }
+            Ok(ids(&seen))
+        };
+        let expected = if is_written { Err(Code::QUERY_PLAN_KILLED) } else { Ok(Vec::from_iter(0..2_000)) };
+        assert_eq!(rest.await, expected, "{shards} shards");
     }
 }
 

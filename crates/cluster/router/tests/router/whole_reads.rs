@@ -146,7 +146,7 @@ async fn an_open_join_outlasts_the_first_transaction_and_a_split() {
         bank.pass(150).await;
         assert_eq!(bank.sum(second).await, Ok(SUM));
 
-        bank.pass(40).await;
+        bank.pass(70).await;
         let catalog = node.host().catalog_state().expect("it has a copy");
         assert_eq!(catalog.find(&things()).map(|record| record.retired.len()), Some(0));
     }

@@ -528,10 +528,10 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         base::CollectionId(3),
         base::ReshardId(2),
     )));
-    requests.push(PeerRequest::RefreshCatalog);
-    requests.push(PeerRequest::Health);
+    requests.extend([PeerRequest::RefreshCatalog, PeerRequest::Health]);
     requests.extend([PeerRequest::WallClock, PeerRequest::LogWriteAge]);
     requests.push(PeerRequest::RenewCursors(vec![CursorId(i64::MAX)]));
+    requests.push(PeerRequest::CommittedAt(ShardId(COUNTER_MAX), read_time()));
     requests.push(PeerRequest::AwaitCommit(ShardId(COUNTER_MAX), ENTRY));
     requests.push(directory::table_request());
     requests.push(PeerRequest::IsBuilding(ShardId(3)));
@@ -724,6 +724,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         })),
         Ok(PeerReply::WallClock(i64::MAX)),
         Ok(PeerReply::LogWriteAge(Some(7))),
+        Ok(PeerReply::Committed(vec![(owner().id, owner().since)])),
         Ok(PeerReply::ReadLeases(vec![
             None,
             Some(replica::ReadLease { index: LogIndex(7), duration_ms: 200 }),

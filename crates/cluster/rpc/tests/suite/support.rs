@@ -139,6 +139,7 @@ impl Service for Recorder {
                 | PeerRequest::WallClock
                 | PeerRequest::LogWriteAge
                 | PeerRequest::RenewCursors(_)
+                | PeerRequest::CommittedAt(..)
                 | PeerRequest::AwaitCommit(..)
                 | PeerRequest::RefreshCatalog
                 | PeerRequest::WithheldError(_)

@@ -38,6 +38,8 @@ use crate::service::ShardService;
 
 /// For how long a node that did not answer is the last choice when the node of a primary is unknown.
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
+/// How long the node of a cursor may take for a renewal, or for a batch after it has ceased to be the primary.
+const CURSOR_WAIT: Duration = Duration::from_secs(10);
 
 /// Makes single attempts at operations on local and remote shards.
 pub struct ShardClient {
@@ -417,13 +419,16 @@ impl ShardClient {
     ) -> Result<PeerReply, PeerFailure> {
         let waited =
             may_wait_for_locks(&request).then(|| (cx.offload.lock_wait(), self.cluster.clock.monotonic()));
-        // A cursor does not depend on the role of its replica, and only this node has its view.
-        let here = here.filter(|_| !continues_cursor(&request));
+        // A cursor does not depend on the role of its replica, and only that node has its view. But its disk may hang.
+        let has_view = continues_cursor(&request);
         let call = self.cluster.peers.call(node, request, Duration::MAX);
         let moved = async {
             match here {
                 Some(replica) => replica.leader_changed(replica.leader()).await,
                 None => std::future::pending().await,
+            }
+            if has_view {
+                Box::pin(tokio::time::sleep(CURSOR_WAIT)).await;
             }
         };
         let answer = tokio::select! {
@@ -570,6 +575,19 @@ impl ShardClient {
             // If the node cannot be reached, it closes the cursor itself when the cursor expires.
             let _ = client.ask(&cx, node, None, request).await;
         }));
+    }
+
+    /// Keeps such cursors open for longer. Does not wait either.
+    pub fn renew_cursors(&self, node: NodeId, cursors: Vec<CursorId>) {
+        if node == self.cluster.node {
+            self.shards.reader.cursors().renew(&cursors, self.cluster.clock.monotonic());
+        } else if self.cluster.catalog.has(Feature::RenewedCursors) {
+            let peers = Arc::clone(&self.cluster.peers);
+            self.cluster.spawner.spawn(Box::pin(async move {
+                // Several renewals follow before a cursor expires.
+                let _ = peers.call(node, PeerRequest::RenewCursors(cursors), CURSOR_WAIT).await;
+            }));
+        }
     }
 
     /// Executes the same operation on several shards concurrently. If several fail, returns the gravest error.

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, LogIndex, MonoTime, Result, ShardId, Timestamp};
 use bytes::Bytes;
 use cluster::command::ReadSource;
@@ -17,6 +18,8 @@ use cluster::context::read_time::ReadTime;
 use cluster::resolve::ShardRef;
 use cluster::{OperationContext, ShardHandle};
 use document::filter::Node;
+use futures::FutureExt;
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use query::Failure;
 use query::demand::Demand;
@@ -180,11 +183,19 @@ impl Views {
     ) -> Result<Snapshot> {
         let (read, replica) = (self.for_client(cx, read).await, self.cluster.replicas.shard_of(shard_ref)?);
         let met = self.met(cx, shard_ref, &read, footprint).await?;
-        let mut committed = Vec::new();
-        for prepared in &met {
-            let time = self.await_outcome(cx, &replica, at, prepared).await?;
-            committed.extend(time.filter(|time| *time <= at.time).map(|time| (*prepared, time)));
-        }
+        let learned = async {
+            let mut committed = Vec::new();
+            for prepared in &met {
+                let time = self.await_outcome(cx, &replica, at, prepared).await?;
+                committed.extend(time.filter(|time| *time <= at.time).map(|time| (*prepared, time)));
+            }
+            Ok::<_, Error>(committed)
+        };
+        let committed = tokio::select! {
+            biased;
+            committed = learned => committed?,
+            Some(committed) = self.ask_anchors(cx, at, &met).boxed() => committed,
+        };
         let (view, state) = self
             .cluster
             .replicas
@@ -197,6 +208,23 @@ impl Views {
             Box::new(ShardState { prepared, staged, ..state.clone() })
         });
         Ok(Snapshot { view, state: Arc::new(state), undecided })
+    }
+
+    /// Those of the transactions, prepared at a time, that were committed by then. An anchor forgets a transaction only after this shard
+    /// has resolved it, which is later. `None` if the read must wait for that: a transaction's statement needs the final outcomes.
+    async fn ask_anchors(
+        &self,
+        cx: &OperationContext,
+        at: &ReadTime,
+        prepared: &[Prepared],
+    ) -> Option<Vec<(Prepared, Timestamp)>> {
+        if at.writes.is_some() || !self.cluster.catalog.has(Feature::AnchorsAsked) {
+            return None;
+        }
+        let anchors = BTreeSet::from_iter(prepared.iter().map(|prepared| prepared.anchor.shard));
+        let ask = |anchor| self.cluster.snapshots.committed_at(cx, anchor, at);
+        let times = BTreeMap::from_iter(try_join_all(anchors.into_iter().map(ask)).await.ok()?.concat());
+        Some(prepared.iter().filter_map(|prepared| Some((*prepared, *times.get(&prepared.id)?))).collect())
     }
 
     /// A view of the store with the large transactions that are committed and not copied yet.

@@ -31,7 +31,9 @@ pub use router_stage::{
     Source, SubPipeline, UnionWith, WhenMatched, WhenNotMatched, check_target, documents,
     mentions_search_meta, referenced_collections,
 };
-pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
+pub use stage::{
+    GeoNear, Group, Stage, Step, Ties, Unwind, VectorSearch, stage_names, window_function_names,
+};
 
 use crate::context::Variables;
 use crate::filter::Node;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Pipeline, RouterStage, Stage};
+use super::{Pipeline, RouterStage, Stage, Ties};
 use crate::context::Variables;
 use crate::expression::Expression;
 use crate::filter::Filter;
@@ -47,7 +47,8 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
         }
         Stage::Count(_) => none(),
         Stage::Match(filter) => Some(later?.into_iter().chain(filter.top_level_fields()?).collect()),
-        Stage::Sort { spec, orders_ties: true, .. } => with_path(with_sort(later, spec), &Path::parse("_id")),
+        Stage::Sort { ties: Ties::ByRow, .. } => None,
+        Stage::Sort { spec, ties: Ties::ById, .. } => with_path(with_sort(later, spec), &Path::parse("_id")),
         Stage::Sort { spec, .. } | Stage::SortKey(spec) => with_sort(later, spec),
         Stage::Unwind(unwind) => with_path(later, &unwind.path),
         Stage::Project(projection) | Stage::AddFields(projection) => of_projection(projection, later),
@@ -75,10 +76,14 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
             facet.pipelines.iter().try_fold(BTreeSet::new(), |mut all, (_, inner)| {
                 // A copy, which counts the memory of the parsed stages only while they exist.
                 let variables = &variables.clone();
-                all.extend(needed_fields(
-                    Pipeline::parse_continuation(&inner.stages, variables).ok()?.stages.iter(),
-                    variables,
-                )?);
+                let mut stages = Pipeline::parse_continuation(&inner.stages, variables).ok()?.stages;
+                // Its plan lets the first sort order its ties.
+                if let Some(first) = stages.iter().position(|stage| matches!(stage, Stage::Sort { .. }))
+                    && let (earlier, [Stage::Sort { ties, .. }, ..]) = stages.split_at_mut(first)
+                {
+                    *ties = Ties::after(&*earlier);
+                }
+                all.extend(needed_fields(stages.iter(), variables)?);
                 Some(all)
             })
         }

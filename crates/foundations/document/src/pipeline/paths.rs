@@ -2,9 +2,9 @@
 //!
 //! Invariant: removing all other fields from the documents changes neither the result nor whether the query fails.
 
-use super::Stage;
 use super::accumulator::Accumulator;
 use super::needs::needed_fields;
+use super::{Stage, Ties};
 use crate::context::Variables;
 use crate::filter::Filter;
 use crate::path::{Need, NeededPaths, Part};
@@ -77,9 +77,10 @@ fn needs(
             paths = later?;
             paths.add_filter(filter)?;
         }
-        Stage::Sort { spec, orders_ties, .. } => {
+        Stage::Sort { ties: Ties::ByRow, .. } => return None,
+        Stage::Sort { spec, ties, .. } => {
             paths = later?;
-            if *orders_ties {
+            if *ties == Ties::ById {
                 paths.add(&[Part::new("_id")], Need::Whole);
             }
             add_sort(&mut paths, spec)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use document::display::show_document;
-use document::pipeline::{Group, Pipeline, Stage, needed_fields};
+use document::pipeline::{Group, Pipeline, Stage, Ties, needed_fields};
 use document::sort::SortSpec;
 use document::{DocBuf, Variables};
 use minicbor::{Decode, Encode};
@@ -101,7 +101,7 @@ impl ShardStages {
                     }
                 }
                 (Stage::Sort { spec, .. }, Role::Top(limit)) if is_last => {
-                    Stage::Sort { spec, limit: Some(*limit), orders_ties: true }
+                    Stage::Sort { spec, limit: Some(*limit), ties: Ties::after(&stages) }
                 }
                 _ => return Err(invalid()),
             });

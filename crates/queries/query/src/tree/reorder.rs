@@ -9,7 +9,7 @@ use base::Result;
 use document::Variables;
 use document::filter::is_by_distance;
 use document::metadata::MetadataField;
-use document::pipeline::{RouterStage, Stage};
+use document::pipeline::{RouterStage, Stage, Ties};
 use document::sort::SortSpec;
 
 use super::logical::{Exchange, LogicalPlan, Merge};
@@ -78,9 +78,12 @@ pub(super) fn order_ties(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()
             || exchange.read.filter.as_ref().is_some_and(|filter| is_by_distance(filter.as_doc()))
     };
     let mut is_ordered = plan.exchange.as_ref().map_or(!plan.is_facet, is_sorted);
-    for node in &mut plan.nodes {
-        match &mut node.stage {
-            Stage::Sort { orders_ties, .. } => *orders_ties = !std::mem::replace(&mut is_ordered, true),
+    for at in 0..plan.nodes.len() {
+        let (earlier, rest) = plan.nodes.split_at_mut(at);
+        match &mut rest[0].stage {
+            Stage::Sort { ties, .. } if !is_ordered => {
+                (*ties, is_ordered) = (Ties::after(earlier.iter().map(|node| &node.stage)), true);
+            }
             Stage::VectorSearch(_) | Stage::BucketAuto(_) => is_ordered = true,
             Stage::Group(_) | Stage::Router(RouterStage::UnionWith(_)) => is_ordered = false,
             _ => {}

@@ -180,7 +180,12 @@ async fn sum_beside_transfers(fixture: &Fixture, node: NodeId, sides: [i32; 2]) 
         has_ended.set(true);
         Ok(times.iter().sum::<Duration>() / READS)
     };
-    Ok(futures::try_join!(try_join_all((0..PAYERS).map(pay)), read)?.1)
+    let (_, mean) = futures::try_join!(try_join_all((0..PAYERS).map(pay)), read)?;
+    // These teach the router that the transfers are over.
+    for _ in 0..READS {
+        timed(&mut Vec::new(), check_sum(fixture, node)).await?;
+    }
+    Ok(mean)
 }
 
 /// Notes the time of a step, which begins when the background work of the last one is over.

@@ -26,9 +26,9 @@ use crate::route::Request;
 pub(super) enum Watch {
     /// They need no test, or the read is part of a join, which has its own.
     Off,
-    /// From when on several shards are asked.
+    /// From when on several shards are asked, or a secondary.
     Ready,
-    /// Several shards were asked, or the key directory.
+    /// They were asked, or the key directory.
     On(Arc<Overlap>),
 }
 
@@ -52,17 +52,21 @@ impl Gather {
         (self.record.id, Shape::Exchange)
     }
 
-    /// Whether several shards are about to be asked for the first time.
+    /// Whether the first replies are still to come, and to be watched.
     #[inline]
-    fn needs_watch(&self) -> bool {
-        let is_wide = || self.parts.len() > 1 || self.parts.iter().any(|part| !part.target.others.is_empty());
-        matches!(self.watch, Watch::Ready) && !self.has_replies && is_wide()
+    fn awaits_watch(&self) -> bool {
+        matches!(self.watch, Watch::Ready) && !self.has_replies
+    }
+
+    #[inline]
+    fn is_wide(&self) -> bool {
+        self.parts.len() > 1 || self.parts.iter().any(|part| !part.target.others.is_empty())
     }
 
     /// Whether the first replies should come from a snapshot at once.
     #[inline]
     pub(super) fn expects_overlap(&self) -> bool {
-        self.needs_watch() && self.dispatcher.expects_overlap(self.readers())
+        self.awaits_watch() && self.is_wide() && self.dispatcher.expects_overlap(self.readers())
     }
 
     /// Whether one of these parts is about to continue without its first view.
@@ -82,14 +86,13 @@ impl Gather {
         cx: &OperationContext,
         is_resumed: bool,
     ) -> Option<Box<OperationContext>> {
-        if self.needs_watch() {
+        let may_lag = self.reads.mode != ReadMode::Primary;
+        if self.awaits_watch() && (self.is_wide() || may_lag) {
             self.watch = Watch::On(self.dispatcher.watch(self.began, Shape::Exchange));
         }
         let overlap = match &self.watch {
-            // Nothing tells how old the first view of a secondary was.
-            _ if is_resumed && self.reads.mode != ReadMode::Primary => {
-                self.dispatcher.watch(MonoTime::default(), Shape::Join)
-            }
+            // Only a watch tells how old the first view of a secondary was.
+            Watch::Off if is_resumed && may_lag => self.dispatcher.watch(MonoTime::default(), Shape::Join),
             _ if is_resumed => self.dispatcher.watch(self.began, Shape::Join),
             Watch::On(overlap) => Arc::clone(overlap),
             Watch::Off | Watch::Ready => return None,
@@ -102,7 +105,7 @@ impl Gather {
     pub(super) fn may_be_torn(&mut self) -> bool {
         let Watch::On(overlap) = &self.watch else { return false };
         let has_overlapped = overlap.may_be_torn();
-        self.watch = Watch::Ready;
+        (self.began, self.watch) = (self.began.min(overlap.began()), Watch::Ready);
         self.dispatcher.judge(self.readers(), has_overlapped)
     }
 
@@ -137,7 +140,7 @@ impl Gather {
 
 /// Fails with `QueryPlanKilled` (175) if the newer views that this context has noted do not fit the earlier ones.
 pub(super) fn check_unchanged(watched: Option<&OperationContext>) -> Result<()> {
-    let message = "The cursor has ended, because its data has changed, and a failed node or a lack of disk space has ended its view. It \
+    let message = "The cursor has ended, because its data may have changed, and a failed node or a lack of disk space has ended its view. It \
                    might miss or repeat a document, or show a part of a transaction. Repeat the query";
     match watched.and_then(|cx| cx.overlap.as_ref()).is_some_and(|overlap| overlap.has_changed()) {
         true => Err(Error::new(Code::QUERY_PLAN_KILLED, message)),

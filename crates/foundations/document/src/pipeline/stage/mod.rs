@@ -46,6 +46,7 @@ pub use densify::Densify;
 pub use geo_near::GeoNear;
 pub use group::{Group, GroupField};
 pub use replace_root::ReplaceRoot;
+pub use sort::Ties;
 pub use step::Step;
 pub use unwind::Unwind;
 pub use vector_search::VectorSearch;
@@ -85,8 +86,8 @@ pub enum Stage {
         spec: SortSpec,
         /// How many rows the following stages need, if they limit it.
         limit: Option<u64>,
-        /// Whether equal keys are ordered by `_id`, because the rows arrive in no defined order. Only a plan sets it.
-        orders_ties: bool,
+        /// The order of rows with equal keys. Only a plan changes it.
+        ties: Ties,
     },
     /// Gives sorted rows their keys as metadata. Only a plan creates it.
     SortKey(SortSpec),
@@ -249,7 +250,7 @@ fn alternative(name: &str) -> Option<&'static str> {
 impl Stage {
     /// A stable sort of all rows.
     pub fn sort(spec: SortSpec) -> Stage {
-        Stage::Sort { spec, limit: None, orders_ties: false }
+        Stage::Sort { spec, limit: None, ties: Ties::Stable }
     }
 
     /// Whether the stage processes each row independently, so that a shard can run it.
@@ -431,9 +432,7 @@ impl Stage {
             Stage::PartialGroup(group) => Box::new(GroupStep::new(group.clone(), Part::Shard)),
             Stage::MergeGroups(group) => Box::new(GroupStep::new(group.clone(), Part::Router)),
             Stage::PartialFacets(pipelines) => Box::new(partial_facets::PartialFacetsStep::new(pipelines)),
-            Stage::Sort { spec, limit, orders_ties } => {
-                Box::new(sort::SortStep::new(spec.clone(), *limit, *orders_ties))
-            }
+            Stage::Sort { spec, limit, ties } => Box::new(sort::SortStep::new(spec.clone(), *limit, *ties)),
             Stage::SortKey(spec) => RowByRow::boxed(sort_key::SortKeyStep(spec.clone())),
             Stage::Limit(count) => Box::new(limit::LimitStep::new(*count)),
             Stage::Skip(count) => Box::new(skip::SkipStep::new(*count)),

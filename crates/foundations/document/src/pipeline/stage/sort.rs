@@ -1,6 +1,6 @@
 //! `$sort`: sorts all rows. With a limit after it, it holds only the first rows.
 //!
-//! Invariant: the sort is stable. If it orders ties, that matters only for rows with the same `_id` (`docs/decisions/161-ties.md`).
+//! Invariant: the sort is stable, as far as [`Ties`] leaves the order open (`docs/decisions/161-ties.md`).
 
 use base::{Code, Error, Result};
 
@@ -9,6 +9,8 @@ use super::step::Output;
 use super::{Stage, Step};
 use crate::batch::{Batch, Flow};
 use crate::context::{EvalContext, Variables};
+use crate::path::Path;
+use crate::pipeline::RouterStage;
 use crate::sort::SortSpec;
 use crate::value::Value;
 
@@ -29,18 +31,45 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
     Ok(())
 }
 
+/// How a sort orders rows with equal keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ties {
+    /// As they arrive.
+    Stable,
+    /// By `_id`, or by all their fields if they have none.
+    ById,
+    /// By all their fields.
+    ByRow,
+}
+
+impl Ties {
+    /// For documents that arrive in no defined order, and have passed these stages.
+    pub fn after<'s>(earlier: impl IntoIterator<Item = &'s Stage>) -> Ties {
+        earlier.into_iter().fold(Ties::ById, |ties, stage| match stage {
+            Stage::Group(_) | Stage::MergeGroups(_) | Stage::BucketAuto(_) => Ties::ById,
+            Stage::Project(projection) | Stage::AddFields(projection)
+                if !projection.keeps_path(&Path::parse("_id")) =>
+            {
+                Ties::ByRow
+            }
+            Stage::ReplaceRoot(_) | Stage::Router(RouterStage::UnionWith(_)) => Ties::ByRow,
+            _ => ties,
+        })
+    }
+}
+
 pub(super) struct SortStep {
     spec: SortSpec,
     limit: Option<u64>,
-    orders_ties: bool,
+    ties: Ties,
     sorter: Sorter,
     /// `None` until the input has ended.
     output: Option<Output>,
 }
 
 impl SortStep {
-    pub(super) fn new(spec: SortSpec, limit: Option<u64>, orders_ties: bool) -> SortStep {
-        SortStep { spec, limit, orders_ties, sorter: Sorter::new(limit), output: None }
+    pub(super) fn new(spec: SortSpec, limit: Option<u64>, ties: Ties) -> SortStep {
+        SortStep { spec, limit, ties, sorter: Sorter::new(limit), output: None }
     }
 }
 
@@ -54,11 +83,9 @@ impl Step for SortStep {
             for row in batch.take_written().into_rows() {
                 let mut key =
                     self.spec.key_with(row.as_doc(), row.metadata().map(AsRef::as_ref), cx.collation())?;
-                if self.orders_ties {
-                    crate::key::encode(
-                        &row.as_doc().get("_id").unwrap_or(Value::Document(row.as_doc())),
-                        &mut key,
-                    );
+                if self.ties != Ties::Stable {
+                    let id = row.as_doc().get("_id").filter(|_| self.ties == Ties::ById);
+                    crate::key::encode(&id.unwrap_or(Value::Document(row.as_doc())), &mut key);
                 }
                 self.sorter.add(key, row, cx)?;
             }
