@@ -156,7 +156,7 @@ async fn check_sum(fixture: &Fixture, node: NodeId) -> Outcome {
 
 /// The mean time of a read of all accounts.
 async fn sum_beside_transfers(fixture: &Fixture, node: NodeId, sides: [i32; 2]) -> Outcome<Duration> {
-    const READS: u32 = 20;
+    const READS: u32 = 15;
     let (has_ended, start) = (&Cell::new(false), Instant::now());
     let pay = async |payer: u32| -> Outcome {
         let mut session = fixture.session(OTHER_ROUTER);
@@ -172,18 +172,22 @@ async fn sum_beside_transfers(fixture: &Fixture, node: NodeId, sides: [i32; 2]) 
         Ok(())
     };
     let read = async {
-        let mut times = Vec::new();
-        for _ in 0..READS {
+        let mut total = Duration::ZERO;
+        // The first ones teach the router that they need a snapshot.
+        for is_timed in (0..5 + READS).map(|number| number >= 5) {
             sleep_ms(fixture.world.choose(5)).await;
-            timed(&mut times, check_sum(fixture, node)).await?;
+            let began = Instant::now();
+            check_sum(fixture, node).await?;
+            total += if is_timed { began.elapsed() } else { Duration::ZERO };
         }
         has_ended.set(true);
-        Ok(times.iter().sum::<Duration>() / READS)
+        Ok(total / READS)
     };
     let (_, mean) = futures::try_join!(try_join_all((0..PAYERS).map(pay)), read)?;
     // These teach the router that the transfers are over.
+    sleep_ms(300).await;
     for _ in 0..READS {
-        timed(&mut Vec::new(), check_sum(fixture, node)).await?;
+        check_sum(fixture, node).await?;
     }
     Ok(mean)
 }
