@@ -139,19 +139,18 @@ impl ReadTimes {
         Some((view, state.downcast().expect("all replicas of a shard have the same state machine")))
     }
 
-    /// The states that are kept of a shard for read times that are lasting, or too young to tell.
+    /// The read times that are lasting, or too young to tell, each with the state that is kept of a shard.
     pub(crate) fn in_use<S: Any + Send + Sync>(
         &self,
         shard: ShardId,
         now: MonoTime,
-    ) -> Vec<(Timestamp, Arc<S>)> {
+    ) -> Vec<(Timestamp, Option<Arc<S>>)> {
         let is_in_use = |open: &OpenTime| {
             open.used.since(open.opened) >= LASTING_AGE || now.since(open.opened) < 4 * LASTING_AGE
         };
+        let kept = |open: &OpenTime| Arc::clone(&open.kept.get(&shard)?.1).downcast().ok();
         let open = self.open.lock();
-        let kept = open.iter().filter(|(_, open)| is_in_use(open));
-        kept.filter_map(|(time, open)| Some((*time, Arc::clone(&open.kept.get(&shard)?.1).downcast().ok()?)))
-            .collect()
+        open.iter().filter(|(_, open)| is_in_use(open)).map(|(time, open)| (*time, kept(open))).collect()
     }
 
     /// Forgets the states that were kept of a shard, because its replica is damaged.

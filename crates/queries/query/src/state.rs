@@ -348,6 +348,11 @@ impl ShardState {
         !self.sealed && self.receiving.is_empty()
     }
 
+    /// Whether the shard is sealed because a reshard replaces it.
+    pub fn is_sealed_source(&self) -> bool {
+        self.sealed && self.noting.is_some()
+    }
+
     /// Whether the shard is sealed because its collection was dropped.
     pub fn is_closed(&self) -> bool {
         self.sealed && self.noting.is_none()

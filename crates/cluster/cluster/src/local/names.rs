@@ -283,15 +283,9 @@ pub fn as_of<'r>(at: &'r ReadTime, now: &'r Arc<CollectionRecord>) -> &'r Arc<Co
     then.filter(|then| {
         then.shard_map.epoch != now.shard_map.epoch
             && then.revision == now.revision
-            && !is_sealing(then)
             && then.shard_map.shards.iter().all(is_kept)
     })
     .unwrap_or(now)
-}
-
-/// Whether some of its shards may be sealed, and the new ones not complete. A snapshot of that moment can read neither.
-pub fn is_sealing(record: &CollectionRecord) -> bool {
-    record.reshard.as_ref().is_some_and(|reshard| reshard.phase == ReshardPhase::Sealing)
 }
 
 /// Whether it has many shards, and all of them are being sealed.

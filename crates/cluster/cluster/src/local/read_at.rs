@@ -195,9 +195,13 @@ impl SnapshotReads {
     pub fn needs_replaced(&self, shard: ShardId) -> bool {
         let (Some(replica), catalog) = (self.host.shard(shard), self.catalog.copy()) else { return false };
         let is_read = |(time, state): &(Timestamp, Arc<ShardState>)| {
-            state.serves() && !catalog.forgotten().refuses_snapshot(state.collection, *time)
+            let ended_ms = || catalog.collection(state.collection)?.last_reshard.as_ref()?.ended_ms;
+            (state.serves() || state.is_sealed_source() && Some(time.millis()) <= ended_ms())
+                && !catalog.forgotten().refuses_snapshot(state.collection, *time)
         };
-        replica.past_in_use().iter().any(is_read)
+        // The target of an aborted reshard may be complete, and is never sealed.
+        replica.state().sealed
+            && replica.snapshots_in_use().iter().any(is_read)
             && catalog.node(self.node).is_some_and(|node| node.takes_replicas())
             && self.host.disk().allows(storage::Purpose::Background)
     }

@@ -16,8 +16,7 @@ use cluster::OperationContext;
 use cluster::command::{CountCommand, ReadSpec};
 use cluster::context::offload::Offload;
 use cluster::context::overlap::{Overlap, Shape};
-use cluster::context::read_time::{ReadAt, ReadTime};
-use cluster::names::is_sealing;
+use cluster::context::read_time::ReadAt;
 use cluster::peer::Operation;
 use cluster::retry::{Retries, unavailable};
 use document::pipeline::referenced_collections;
@@ -142,10 +141,11 @@ impl<'a> Join<'a> {
         let (catalog, unavailable) =
             (&dispatcher.cluster().catalog, |error| unavailable(&first.namespace, error));
         if self.writes {
-            let at = Retries::of_read().run(catalog, cx, || self.snapshot()).await;
+            let at = Retries::of_read().run(catalog, cx, || dispatcher.snapshot_for_join(cx)).await;
             return in_snapshot(at.map_err(unavailable)?).await.map_err(without_repetition);
         }
-        let attempt = || async { in_snapshot(self.snapshot().await?).await.map_err(without_snapshot) };
+        let attempt =
+            || async { in_snapshot(dispatcher.snapshot_for_join(cx).await?).await.map_err(without_snapshot) };
         Retries::of_read().run(catalog, cx, attempt).await.map_err(unavailable)
     }
 
@@ -162,21 +162,9 @@ impl<'a> Join<'a> {
         !join_all(Vec::from_iter(each)).await.contains(&false)
     }
 
-    /// A snapshot in which all its collections can be read. Fails as stale if there is none right now.
-    async fn snapshot(&self) -> Result<Arc<ReadTime>> {
-        let at = self.dispatcher.snapshot_for_join(self.cx).await?;
-        let mut then = self.collections.iter().filter_map(|record| at.catalog.get()?.collection(record.id));
-        match then.find(|then| is_sealing(then)) {
-            Some(record) => {
-                Err(Error::new(Code::STALE_CONFIG, format!("{} is being resharded", record.namespace)))
-            }
-            None => Ok(at),
-        }
-    }
-
     /// Gives the join a reserve, and returns whether it has one. A count reads one key, and reports transactions like any read.
     async fn reserve(&self, overlap: &Arc<Overlap>) -> bool {
-        let Ok(at) = self.snapshot().await else { return false };
+        let Ok(at) = self.dispatcher.snapshot_for_join(self.cx).await else { return false };
         let now = self.dispatcher.cluster().clock.monotonic();
         let deadline = Some(now + self.cx.at_most(PROBE_WAIT, now));
         let watched = self.watched(overlap, ReadAt::Time(Arc::clone(&at)));

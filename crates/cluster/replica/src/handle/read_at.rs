@@ -91,9 +91,12 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.context.read_times.kept(self.shard(), time)
     }
 
-    /// The times and the published states of the snapshots that may still read this replica's past.
-    pub fn past_in_use(&self) -> Vec<(Timestamp, Arc<M::State>)> {
-        self.context.read_times.in_use(self.shard(), self.context.options.clock.monotonic())
+    /// The times and the published states of the snapshots that may still read this replica.
+    pub fn snapshots_in_use(&self) -> Vec<(Timestamp, Arc<M::State>)> {
+        let (current, applied) = (self.state(), self.shared.applied_time.time());
+        let times = self.context.read_times.in_use(self.shard(), self.context.options.clock.monotonic());
+        let unchanged = |time| (applied <= time).then(|| Arc::clone(&current));
+        times.into_iter().filter_map(|(time, kept)| Some((time, kept.or_else(|| unchanged(time))?))).collect()
     }
 
     /// The published state that [`ReplicaHandle::read_at`] would return now.

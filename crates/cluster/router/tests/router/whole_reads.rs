@@ -7,7 +7,7 @@ use base::limits::CURSOR_IDLE_MS_MAX;
 use base::versions::SUPPORTED;
 use base::{Code, SessionId};
 use bson::{Bson, Document, doc};
-use catalog::{IndexSpec, KeyKind};
+use catalog::{IndexSpec, KeyKind, ReshardPhase};
 use document::DocBuf;
 use router::command::{
     AggregateCommand, CreateIndexesCommand, CursorReply, FindCommand, GetMoreCommand, ReadSpec, WriteCommand,
@@ -219,5 +219,65 @@ async fn a_cursor_without_its_view_continues_only_if_that_changes_no_document() 
         // New shards cannot tell whether their documents were written.
         let expected = if splits && sort == "n" { ended } else { expected };
         assert_eq!(bank.balances(reply).await.map(|all| all.len()), expected, "{sort} {event} {splits}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_any_moment_of_a_split_can_be_read_afterwards() {
+    let (bank, has_ended) = (Bank::new(2).await, std::cell::Cell::new(false));
+    let (node, other) = (bank.cluster.node(1), bank.cluster.node(2));
+    let find = async |namespace, time| {
+        let cx = OperationContext { at: ReadAt::Snapshot(time), ..OperationContext::default() };
+        let command =
+            FindCommand { batch_size: Some(1_000), ..FindCommand::new(namespace, matching(doc! {})) };
+        node.router().find(&cx, command).await.map_err(|error| error.code)
+    };
+    let split = async {
+        other.router().split_shard(&bank.cx, &things(), &ShardSelector::Hash(0), 2).await.expect("splits");
+        has_ended.set(true);
+    };
+    let sessions = async {
+        let mut times = Vec::new();
+        while !has_ended.get() {
+            let catalog = node.host().catalog_state().expect("it has a copy");
+            let reshard = catalog.find(&things()).and_then(|record| record.reshard.as_ref());
+            if reshard.is_some_and(|reshard| reshard.phase == ReshardPhase::Sealing) {
+                times.push(find(named("other"), None).await.expect("finds").read_time);
+            }
+            tokio::task::yield_now().await;
+            tokio::time::advance(Duration::from_micros(100)).await;
+        }
+        assert!(!times.is_empty());
+        times
+    };
+    for time in futures::join!(split, sessions).1 {
+        assert_eq!(find(things(), time).await.map(|reply| reply.batch.len()), Ok(300));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_of_a_sort_after_other_stages_are_parts_of_the_whole_result() {
+    let tied = || doc! { "$set": { "tie": { "$mod": ["$n", 3] } } };
+    let grouped = doc! { "$group": { "_id": { "$mod": ["$n", 100] }, "all": { "$addToSet": "$k" } } };
+    let sort = |field: &str| doc! { "$sort": { field: 1 } };
+    let beginnings = [
+        vec![doc! { "$project": { "_id": 0, "none": 1, "n": { "$subtract": [0, "$n"] } } }, sort("none")],
+        vec![grouped, doc! { "$replaceWith": { "all": "$all", "n": "$_id" } }, sort("none")],
+        vec![tied(), doc! { "$set": { "_id": "$tie" } }, sort("tie")],
+    ];
+    let banks = [Bank::new(1).await, Bank::new(12).await];
+    for stages in beginnings {
+        let rows = async |bank: &Bank, stages: Vec<Document>| {
+            bank.balances(bank.aggregate("things", stages).await).await.expect("reads")
+        };
+        let whole = rows(&banks[0], stages.clone()).await;
+        let (earlier, last) = stages.split_at(stages.len() - 1);
+        let unpacked = [doc! { "$unwind": "$rows" }, doc! { "$replaceWith": "$rows" }];
+        let in_facet = [earlier, &[doc! { "$facet": { "rows": last } }], &unpacked].concat();
+        assert_eq!(rows(&banks[0], in_facet.clone()).await, rows(&banks[1], in_facet).await);
+        for bank in &banks {
+            let page = |cut| rows(bank, [stages.clone(), vec![cut]].concat());
+            assert_eq!([page(doc! { "$limit": 40 }).await, page(doc! { "$skip": 40 }).await].concat(), whole);
+        }
     }
 }

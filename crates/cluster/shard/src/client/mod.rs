@@ -52,6 +52,8 @@ pub struct ShardClient {
     seen: Mutex<BTreeMap<ShardId, LogIndex>>,
     /// For each shard, a time before which all its commits are within that index.
     complete_until: Mutex<BTreeMap<ShardId, MonoTime>>,
+    /// Until then, reads on secondaries do not wait for elections.
+    impatient_until: Mutex<MonoTime>,
     lease_demand: Arc<read_leases::LeaseDemand>,
     vouches_paused_until: Mutex<MonoTime>,
 }
@@ -65,6 +67,7 @@ impl ShardClient {
             silent: Mutex::default(),
             seen: Mutex::default(),
             complete_until: Mutex::default(),
+            impatient_until: Mutex::default(),
             lease_demand: Arc::default(),
             vouches_paused_until: Mutex::default(),
         })

@@ -201,27 +201,44 @@ impl ShardClient {
         }
         let primary =
             self.primary_node(placement, here.as_ref()).ok_or_else(|| no_primary(placement.shard))?;
-        match here.filter(|_| primary == self.cluster.node) {
-            Some(replica) => {
-                replica.read().await?;
-                replica.announce_commit();
-                Ok(replica.applied_index())
-            }
-            None => self.cluster.replicas.ask_index(primary, placement.shard, cx).await.map_err(unanswered),
+        if let Some(replica) = here.as_ref().filter(|_| primary == self.cluster.node) {
+            replica.read().await?;
+            replica.announce_commit();
+            return Ok(replica.applied_index());
         }
+        let index = self.cluster.replicas.ask_index(primary, placement.shard, cx).await;
+        match &index {
+            Ok(_) => self.note_answer(placement.shard, primary, here.is_some()),
+            Err(failure) => self.note_failure(placement.shard, primary, failure),
+        }
+        index.map_err(unanswered)
     }
 
-    /// Lets later reads of a collection see all that is committed now. Returns false if one of its primaries does not answer.
+    /// Lets later reads of a collection see all that is committed now. Returns false if one of its primaries does not answer. It waits for
+    /// an election, unless that has just been in vain.
     pub async fn catch_up(&self, cx: &OperationContext, record: &CollectionRecord) -> bool {
         let reads = ReadPreference { causal: true, ..cx.reads.clone() };
         let (cx, began) = (&OperationContext { reads, ..cx.clone() }, self.cluster.clock.monotonic());
+        let is_patient = began >= *self.impatient_until.lock();
         let of_shard = async |placement: &ShardPlacement| {
-            self.note_seen(placement.shard, self.at_least(cx, placement).await?);
+            let mut guesses = 0..placement.members().count();
+            loop {
+                match self.at_least(cx, placement).await {
+                    Ok(index) => break self.note_seen(placement.shard, index),
+                    Err(_) if guesses.next().is_some() => {}
+                    Err(_) if is_patient => tokio::time::sleep(PRIMARY_WAIT / 20).await,
+                    Err(error) => return Err(error),
+                }
+            }
             self.complete_until.lock().insert(placement.shard, began);
-            Ok::<_, Error>(())
+            Ok(())
         };
         let all = try_join_all(Vec::from_iter(record.shard_map.shards.iter().map(of_shard)));
-        matches!(tokio::time::timeout(cx.at_most(PRIMARY_WAIT, began), all).await, Ok(Ok(_)))
+        let has_all = matches!(tokio::time::timeout(cx.at_most(PRIMARY_WAIT, began), all).await, Ok(Ok(_)));
+        if !has_all {
+            *self.impatient_until.lock() = self.cluster.clock.monotonic() + 5 * PRIMARY_WAIT;
+        }
+        has_all
     }
 
     /// Remembers the index that a replica had applied when it replied.

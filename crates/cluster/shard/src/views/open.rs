@@ -172,7 +172,7 @@ impl Views {
             return Ok(empty(replica.read().await?.1.without_transactions()));
         }
         let (view, state) = self.cluster.snapshots.read_at(cx, &replica, at).await?;
-        if !state.serves() {
+        if !state.serves() && !self.is_last_owner(cx, shard_ref, at, &state).boxed().await {
             let reason = format!("{} was resharded since", shard_ref.record.namespace);
             return Err(self.cluster.snapshots.not_kept(at.time, &reason));
         }
@@ -194,6 +194,22 @@ impl Views {
                 self.snapshot_beside_transactions(cx, shard_ref, at, (view, state), footprint).boxed().await
             }
         }
+    }
+
+    /// Whether a reshard had sealed the shard at a time, but not replaced it yet. Nobody writes to its successors before that.
+    async fn is_last_owner(
+        &self,
+        cx: &OperationContext,
+        shard_ref: &ShardRef,
+        at: &ReadTime,
+        state: &ShardState,
+    ) -> bool {
+        if at.writes.is_some() || !state.is_sealed_source() {
+            return false;
+        }
+        let then = self.cluster.catalog.while_reachable(self.cluster.snapshots.catalog_at(cx, at)).await;
+        let record = then.and_then(Result::ok).and_then(|then| then.collection(shard_ref.record.id));
+        record.is_some_and(|record| record.shard_map.shards.iter().any(|own| own.shard == shard_ref.shard))
     }
 
     /// Whether a shard in this state serves reads.

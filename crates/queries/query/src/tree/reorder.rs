@@ -9,8 +9,9 @@ use base::Result;
 use document::Variables;
 use document::filter::is_by_distance;
 use document::metadata::MetadataField;
-use document::pipeline::{RouterStage, Stage, Ties};
-use document::sort::SortSpec;
+use document::path::Path;
+use document::pipeline::{Facet, Pipeline, RouterStage, Stage, Ties};
+use document::sort::{SortDirection, SortSpec};
 
 use super::logical::{Exchange, LogicalPlan, Merge};
 use super::node::{Node, Text};
@@ -39,8 +40,8 @@ pub(super) fn limit_early(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<(
     Ok(())
 }
 
-/// Moves the first `$sort` with its `$limit` to the read, if the stages before it leave its fields alone. Without a limit, it would
-/// sort larger rows than before.
+/// Moves the first `$sort` with its `$skip` and `$limit` to the read, if the stages before it leave its fields alone. Its place decides the
+/// order of ties, so it must not depend on what follows.
 pub(super) fn sort_early(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()> {
     let nodes = &mut plan.nodes;
     let start = usize::from(matches!(nodes.first(), Some(Node { stage: Stage::Match(_), .. })));
@@ -50,10 +51,10 @@ pub(super) fn sort_early(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()
     };
     let fields = spec.keys.iter().map(|(path, _)| path.first().to_owned()).collect();
     let is_independent = nodes[start..start + passed].iter().all(|before| leaves(&before.stage, &fields));
-    if let (Some((_, stages)), true) =
-        (rows_needed(later), is_independent && spec.metadata().next().is_none())
-    {
-        nodes[start..=start + passed + stages].rotate_left(passed);
+    if is_independent && spec.metadata().next().is_none() {
+        let cuts =
+            later.iter().take_while(|node| matches!(node.stage, Stage::Skip(_) | Stage::Limit(_))).count();
+        nodes[start..=start + passed + cuts].rotate_left(passed);
     }
     Ok(())
 }
@@ -71,25 +72,50 @@ pub(super) fn bound_sorts(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<(
 
 /// Lets a sort order its ties, unless its rows arrive in a defined order, which it then keeps. The order of a read without a sort
 /// depends on its plan and its shards, and so does that of groups.
-pub(super) fn order_ties(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()> {
+pub(super) fn order_ties(plan: &mut LogicalPlan<'_>, variables: &Variables) -> Result<()> {
     let is_sorted = |exchange: &Exchange| {
         exchange.read.sort.is_some()
             || exchange.merge == Merge::Sorted
             || exchange.read.filter.as_ref().is_some_and(|filter| is_by_distance(filter.as_doc()))
     };
     let mut is_ordered = plan.exchange.as_ref().map_or(!plan.is_facet, is_sorted);
+    let mut unordered_facet = None;
     for at in 0..plan.nodes.len() {
         let (earlier, rest) = plan.nodes.split_at_mut(at);
+        let needed = || Ties::after(earlier.iter().map(|node| &node.stage));
         match &mut rest[0].stage {
-            Stage::Sort { ties, .. } if !is_ordered => {
-                (*ties, is_ordered) = (Ties::after(earlier.iter().map(|node| &node.stage)), true);
+            Stage::Sort { ties, .. } if !is_ordered => (*ties, is_ordered) = (needed(), true),
+            // Its own plans take `_id` for unique.
+            Stage::Router(RouterStage::Facet(facet))
+                if !is_ordered && needed() == Ties::ByRow && sorts_input(facet, variables)? =>
+            {
+                (unordered_facet, is_ordered) = (unordered_facet.or(Some(at)), true);
             }
             Stage::VectorSearch(_) | Stage::BucketAuto(_) => is_ordered = true,
             Stage::Group(_) | Stage::Router(RouterStage::UnionWith(_)) => is_ordered = false,
             _ => {}
         }
     }
+    if let Some(at) = unordered_facet {
+        let spec = SortSpec { keys: vec![(Path::parse("_id"), SortDirection::Ascending)] };
+        let stage = Stage::Sort { spec, limit: None, ties: Ties::ByRow };
+        plan.nodes.insert(at, Node { stage, text: Text::None, origin: plan.nodes[at].origin });
+    }
     Ok(())
+}
+
+/// Whether a pipeline of a `$facet` sorts its rows before it groups them.
+fn sorts_input(facet: &Facet, variables: &Variables) -> Result<bool> {
+    for (_, pipeline) in &facet.pipelines {
+        // A copy, which counts the memory of the parsed stages only while they exist.
+        let parsed = Pipeline::parse_continuation(&pipeline.stages, &variables.clone())?;
+        let mut blocking =
+            parsed.stages.iter().filter(|stage| matches!(stage, Stage::Sort { .. } | Stage::Group(_)));
+        if matches!(blocking.next(), Some(Stage::Sort { .. })) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Gives rows the values by which they were sorted, if a later stage reads `{$meta: "sortKey"}`.

@@ -47,7 +47,7 @@ async fn open_accounts(fixture: &Fixture) -> Outcome {
     Ok(())
 }
 
-/// A primary may crash meanwhile, a shard may be split, or secondaries may lag. The first node has copies, and gets leases.
+/// A primary may crash or move meanwhile, a shard may be split, or secondaries may lag. The first node has copies, and gets leases.
 async fn count_beside_transfers(fixture: &Fixture) -> Outcome {
     let (world, has_ended) = (&fixture.world, Cell::new(false));
     let (trouble, pause_ms) = (world.choose(4), world.pick(&[0, 10, 100]));
@@ -62,11 +62,17 @@ async fn count_beside_transfers(fixture: &Fixture) -> Outcome {
         Ok(())
     };
     let reader = async |node| -> Outcome {
+        // Reads on primaries tell a router where these are.
+        let on_secondaries = world.pick(&[30, 100]);
         for _ in 0..40 {
             let way = world.choose(5);
             let batch_size = world.chance(30).then_some(2);
             // Without a primary, a read on secondaries does without its snapshot.
-            let mode = if trouble > 1 && world.chance(30) { ReadMode::Secondary } else { ReadMode::Primary };
+            let mode = if trouble > 1 && world.chance(on_secondaries) {
+                ReadMode::Secondary
+            } else {
+                ReadMode::Primary
+            };
             match count(fixture, (node, mode), way, batch_size).await {
                 Err(CallFailure::Refused(error)) if trouble == 0 && has_lost_view(&error) => {}
                 coins => expect(&format!("the coins of read {way} on a {mode:?}"), coins?, COINS)?,
@@ -86,7 +92,7 @@ async fn count_beside_transfers(fixture: &Fixture) -> Outcome {
             0 => fixture.crash(PARTICIPANT_NODE).await,
             1 => fixture.split(PARTICIPANT).await?,
             2 => _ = world.network.set_conditions(NetworkConditions { delay_ms: 40, ..Default::default() }),
-            _ => {}
+            _ => fixture.move_primary(PARTICIPANT, 0, FIRST_NODE).await?,
         }
         Ok(())
     };

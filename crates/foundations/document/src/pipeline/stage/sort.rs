@@ -12,7 +12,7 @@ use crate::context::{EvalContext, Variables};
 use crate::path::Path;
 use crate::pipeline::RouterStage;
 use crate::sort::SortSpec;
-use crate::value::Value;
+use crate::value::{DocRef, Value};
 
 const SORT_STAGE_NOT_OBJECT: Code = Code(15_973);
 const SORT_STAGE_EMPTY: Code = Code(15_976);
@@ -58,6 +58,36 @@ impl Ties {
     }
 }
 
+/// Appends a key of all values. Arrays count first as sets, because those that a `$group` has collected have no defined order.
+fn encode_row(row: DocRef<'_>, key: &mut Vec<u8>) {
+    let (row, mut has_array) = (Value::Document(row), false);
+    encode_unordered(&row, key, &mut has_array);
+    if has_array {
+        crate::key::encode(&row, key);
+    }
+}
+
+fn encode_unordered(value: &Value<'_>, key: &mut Vec<u8>, has_array: &mut bool) {
+    match value {
+        Value::Document(fields) => fields.iter().for_each(|(name, value)| {
+            key.extend(name.bytes().chain([0]));
+            encode_unordered(&value, key, has_array);
+        }),
+        Value::Array(values) => {
+            let mut keys = Vec::from_iter(values.iter().map(|value| {
+                let mut key = Vec::new();
+                encode_unordered(&value, &mut key, has_array);
+                key
+            }));
+            keys.sort_unstable();
+            key.extend(keys.concat());
+            *has_array = true;
+        }
+        scalar => return crate::key::encode(scalar, key),
+    }
+    key.push(0);
+}
+
 pub(super) struct SortStep {
     spec: SortSpec,
     limit: Option<u64>,
@@ -84,8 +114,10 @@ impl Step for SortStep {
                 let mut key =
                     self.spec.key_with(row.as_doc(), row.metadata().map(AsRef::as_ref), cx.collation())?;
                 if self.ties != Ties::Stable {
-                    let id = row.as_doc().get("_id").filter(|_| self.ties == Ties::ById);
-                    crate::key::encode(&id.unwrap_or(Value::Document(row.as_doc())), &mut key);
+                    match row.as_doc().get("_id").filter(|_| self.ties == Ties::ById) {
+                        Some(id) => crate::key::encode(&id, &mut key),
+                        None => encode_row(row.as_doc(), &mut key),
+                    }
                 }
                 self.sorter.add(key, row, cx)?;
             }
