@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{CollectionId, Epoch, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
+use base::{Clock, CollectionId, Epoch, MonoTime, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
 use catalog::{CollectionRecord, KeyChoice, LoadSplit, ReplicaPlacement, ShardMap, ShardPlacement};
 use document::{HashRange, ShardKey};
+use tokio::time::Instant;
 
 use crate::support::server::TestServer;
 
@@ -30,9 +31,21 @@ fn shrunk(load_split: Option<LoadSplit>) -> CollectionRecord {
     }
 }
 
+struct SimulatedClock(Instant);
+
+impl Clock for SimulatedClock {
+    fn monotonic(&self) -> MonoTime {
+        MonoTime(self.0.elapsed())
+    }
+
+    fn wall_ms(&self) -> i64 {
+        0
+    }
+}
+
 /// The calls in so much simulated time. The first round begins after ten seconds.
 fn calls(record: CollectionRecord, seconds: u64) -> Vec<String> {
-    let server = TestServer::start(wire::Settings::default());
+    let server = TestServer::with_clock(wire::Settings::default(), Arc::new(SimulatedClock(Instant::now())));
     server.recorder.key_candidates.lock().push(Arc::new(record));
     server.runtime.block_on(async {
         tokio::time::pause();
@@ -55,7 +68,7 @@ fn the_key_of_an_administrator_is_sampled_for_large_values_and_never_given_up() 
     let choice = KeyChoice {
         key: record.shard_key.clone(),
         reason: String::new(),
-        at_ms: i64::MAX,
+        at_ms: 0,
         number: 1,
         reshards: 0,
         is_pinned: true,

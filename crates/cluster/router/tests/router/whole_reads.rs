@@ -259,10 +259,14 @@ async fn a_snapshot_of_any_moment_of_a_split_can_be_read_afterwards() {
 async fn pages_of_a_sort_after_other_stages_are_parts_of_the_whole_result() {
     let tied = || doc! { "$set": { "tie": { "$mod": ["$n", 3] } } };
     let grouped = doc! { "$group": { "_id": { "$mod": ["$n", 100] }, "all": { "$addToSet": "$k" } } };
+    let pushed = doc! { "$group": { "_id": null, "n": { "$push": "$n" } } };
+    let unwound = doc! { "$unwind": "$n" };
     let sort = |field: &str| doc! { "$sort": { field: 1 } };
     let beginnings = [
         vec![doc! { "$project": { "_id": 0, "none": 1, "n": { "$subtract": [0, "$n"] } } }, sort("none")],
         vec![grouped, doc! { "$replaceWith": { "all": "$all", "n": "$_id" } }, sort("none")],
+        vec![pushed.clone(), unwound.clone(), sort("none")],
+        vec![pushed, sort("_id"), unwound, sort("none")],
         vec![tied(), doc! { "$set": { "_id": "$tie" } }, sort("tie")],
     ];
     let banks = [Bank::new(1).await, Bank::new(12).await];

@@ -21,13 +21,17 @@ pub(crate) struct TestServer {
 
 impl TestServer {
     pub(crate) fn start(settings: Settings) -> TestServer {
+        TestServer::with_clock(settings, Arc::new(FixedClock))
+    }
+
+    pub(crate) fn with_clock(settings: Settings, clock: Arc<dyn Clock>) -> TestServer {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts");
         let recorder = Arc::new(Recorder::default());
         let state = Arc::new(WireState::new(
             recorder.clone(),
             Arc::new(FixedFacts),
-            Arc::new(FixedClock),
+            clock,
             Arc::new(CountingEntropy::default()),
             settings,
         ));

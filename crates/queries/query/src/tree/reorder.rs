@@ -79,10 +79,12 @@ pub(super) fn order_ties(plan: &mut LogicalPlan<'_>, variables: &Variables) -> R
             || exchange.read.filter.as_ref().is_some_and(|filter| is_by_distance(filter.as_doc()))
     };
     let mut is_ordered = plan.exchange.as_ref().map_or(!plan.is_facet, is_sorted);
-    let mut unordered_facet = None;
+    // The rows of one group share their `_id`, and `$unwind` returns them as the group has collected them.
+    let (mut is_grouped, mut is_unwound, mut unordered_facet) = (false, false, None);
     for at in 0..plan.nodes.len() {
         let (earlier, rest) = plan.nodes.split_at_mut(at);
-        let needed = || Ties::after(earlier.iter().map(|node| &node.stage));
+        let needed =
+            || if is_unwound { Ties::ByRow } else { Ties::after(earlier.iter().map(|node| &node.stage)) };
         match &mut rest[0].stage {
             Stage::Sort { ties, .. } if !is_ordered => (*ties, is_ordered) = (needed(), true),
             // Its own plans take `_id` for unique.
@@ -91,8 +93,12 @@ pub(super) fn order_ties(plan: &mut LogicalPlan<'_>, variables: &Variables) -> R
             {
                 (unordered_facet, is_ordered) = (unordered_facet.or(Some(at)), true);
             }
-            Stage::VectorSearch(_) | Stage::BucketAuto(_) => is_ordered = true,
-            Stage::Group(_) | Stage::Router(RouterStage::UnionWith(_)) => is_ordered = false,
+            stage @ (Stage::Group(_) | Stage::BucketAuto(_)) => {
+                (is_grouped, is_unwound, is_ordered) = (true, false, matches!(stage, Stage::BucketAuto(_)));
+            }
+            Stage::Unwind(_) if is_grouped => (is_unwound, is_ordered) = (true, false),
+            Stage::VectorSearch(_) => is_ordered = true,
+            Stage::Router(RouterStage::UnionWith(_)) => is_ordered = false,
             _ => {}
         }
     }

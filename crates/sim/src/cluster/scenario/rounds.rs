@@ -154,9 +154,9 @@ async fn check_sum(fixture: &Fixture, node: NodeId) -> Outcome {
     expect("the sum", accounts.iter().filter_map(|account| account.to_document().get_i32("n").ok()).sum(), 0)
 }
 
-/// The mean time of a read of all accounts.
+/// The median time of a read of all accounts.
 async fn sum_beside_transfers(fixture: &Fixture, node: NodeId, sides: [i32; 2]) -> Outcome<Duration> {
-    const READS: u32 = 15;
+    const READS: usize = 15;
     let (has_ended, start) = (&Cell::new(false), Instant::now());
     let pay = async |payer: u32| -> Outcome {
         let mut session = fixture.session(OTHER_ROUTER);
@@ -172,24 +172,24 @@ async fn sum_beside_transfers(fixture: &Fixture, node: NodeId, sides: [i32; 2]) 
         Ok(())
     };
     let read = async {
-        let mut total = Duration::ZERO;
-        // The first ones teach the router that they need a snapshot.
-        for is_timed in (0..5 + READS).map(|number| number >= 5) {
+        let mut times = Vec::new();
+        while times.len() < READS {
             sleep_ms(fixture.world.choose(5)).await;
             let began = Instant::now();
             check_sum(fixture, node).await?;
-            total += if is_timed { began.elapsed() } else { Duration::ZERO };
+            // By then the first transfers are committed, and the router expects them.
+            times.extend((began - start > Duration::from_millis(400)).then(|| began.elapsed()));
         }
         has_ended.set(true);
-        Ok(total / READS)
+        Ok(*times.select_nth_unstable(READS / 2).1)
     };
-    let (_, mean) = futures::try_join!(try_join_all((0..PAYERS).map(pay)), read)?;
+    let (_, median) = futures::try_join!(try_join_all((0..PAYERS).map(pay)), read)?;
     // These teach the router that the transfers are over.
     sleep_ms(300).await;
     for _ in 0..READS {
         check_sum(fixture, node).await?;
     }
-    Ok(mean)
+    Ok(median)
 }
 
 /// Notes the time of a step, which begins when the background work of the last one is over.
