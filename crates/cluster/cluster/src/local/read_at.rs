@@ -3,14 +3,16 @@
 //! Always holds: a read at a time returns exactly the entries up to it, or fails with `SnapshotUnavailable` (246) or
 //! `SnapshotTooOld` (239).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::limits::READ_TIME_IDLE_MS_MAX;
 use base::{Code, Error, HybridClock, LogIndex, NodeId, Result, ShardId, Timestamp};
-use catalog::Catalog;
+use catalog::{Catalog, ReplicaPlacement};
 use futures::FutureExt;
+use parking_lot::Mutex;
 use query::state::ShardState;
 use query::transaction::TransactionId;
 use replica::bugs::Bug;
@@ -35,6 +37,8 @@ pub struct SnapshotReads {
     clock: Arc<HybridClock>,
     catalog: Arc<CatalogClient>,
     replicas: Arc<LocalReplicas>,
+    /// When this node has noticed that a shard was replaced. No later snapshot reads it.
+    replaced: Mutex<BTreeMap<ShardId, Timestamp>>,
 }
 
 impl SnapshotReads {
@@ -50,6 +54,7 @@ impl SnapshotReads {
             clock: Arc::clone(options.host.clock()),
             catalog,
             replicas,
+            replaced: Mutex::default(),
         }
     }
 
@@ -194,15 +199,21 @@ impl SnapshotReads {
     /// hold up a drain or an erasure, and gives way to a lack of disk space.
     pub fn needs_replaced(&self, shard: ShardId) -> bool {
         let (Some(replica), catalog) = (self.host.shard(shard), self.catalog.copy()) else { return false };
+        let replaced_by = {
+            let mut replaced = self.replaced.lock();
+            replaced.retain(|shard, _| self.host.shard(*shard).is_some());
+            *replaced.entry(shard).or_insert_with(|| self.clock.now())
+        };
         let is_read = |(time, state): &(Timestamp, Arc<ShardState>)| {
-            let ended_ms = || catalog.collection(state.collection)?.last_reshard.as_ref()?.ended_ms;
-            (state.serves() || state.is_sealed_source() && Some(time.millis()) <= ended_ms())
+            (state.serves() || state.is_sealed_source() && *time < replaced_by)
                 && !catalog.forgotten().refuses_snapshot(state.collection, *time)
         };
+        // The others wait for its primary, which archives its log.
+        let stays = |own: &ReplicaPlacement| catalog.node(own.node).is_some_and(|node| node.takes_replicas());
         // The target of an aborted reshard may be complete, and is never sealed.
         replica.state().sealed
             && replica.snapshots_in_use().iter().any(is_read)
-            && catalog.node(self.node).is_some_and(|node| node.takes_replicas())
+            && catalog.placement(shard).is_some_and(|(_, placement)| placement.replicas.iter().all(stays))
             && self.host.disk().allows(storage::Purpose::Background)
     }
 
