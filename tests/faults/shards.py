@@ -8,7 +8,8 @@ import time
 
 from cluster import all_shards, primaries, replicas, status
 
-SETTLE_TIMEOUT_S = 60
+# A replaced shard stays for the minute in which an idle snapshot can still be read.
+SETTLE_TIMEOUT_S = 60 + 60
 # The number of shards in the campaign. The balancer also accepts half or twice as many.
 SHARDS = 4
 # The amount of data that a reshard of all shards copies.
