@@ -39,6 +39,7 @@ use self::views::Watch;
 use super::buffer::Buffer;
 use super::context::RouterContext;
 use super::part::{Part, Source};
+use crate::dispatch::whole::is_unwatched;
 use crate::dispatch::{Dispatcher, Routed};
 use crate::route::placement_key::needs_all_shards;
 use crate::route::{Kind, Next, Request, Route, RouteTarget};
@@ -305,11 +306,16 @@ impl Gather {
         let mut in_snapshot = self.expects_overlap() && dispatcher.may_take_snapshot(cx, &self.record).await;
         let mut asked = Ok(());
         if !in_snapshot {
+            // Without a document so far, a read that has lost its view can begin again.
+            let may_begin_again = !self.has_begun && !self.is_chunk() && is_unwatched(cx);
             let (retries, refill) =
                 (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
             asked = retries.run(&dispatcher.cluster().catalog, cx, refill).await;
-            in_snapshot =
-                asked.is_ok() && self.may_be_torn() && dispatcher.may_take_snapshot(cx, &self.record).await;
+            let is_spoilt = match &asked {
+                Ok(()) => self.may_be_torn(),
+                Err(error) => may_begin_again && views::has_changed(error),
+            };
+            in_snapshot = is_spoilt && dispatcher.may_take_snapshot(cx, &self.record).await;
         }
         if in_snapshot {
             asked = self.ask_again(cx, documents, true).await;

@@ -22,6 +22,9 @@ use crate::dispatch::{Dispatcher, Routed, without_snapshot};
 use crate::reads::part::Source;
 use crate::route::Request;
 
+const CHANGED: &str = "The cursor has ended, because its data may have changed, and a failed node or a lack of disk space has ended its \
+                       view. It might miss or repeat a document, or show a part of a transaction. Repeat the query";
+
 /// Whether the first replies are tested for a transaction that only some of them have (`dispatch::whole`).
 pub(super) enum Watch {
     /// They need no test, or the read is part of a join, which has its own.
@@ -140,12 +143,15 @@ impl Gather {
 
 /// Fails with `QueryPlanKilled` (175) if the newer views that this context has noted do not fit the earlier ones.
 pub(super) fn check_unchanged(watched: Option<&OperationContext>) -> Result<()> {
-    let message = "The cursor has ended, because its data may have changed, and a failed node or a lack of disk space has ended its view. It \
-                   might miss or repeat a document, or show a part of a transaction. Repeat the query";
     match watched.and_then(|cx| cx.overlap.as_ref()).is_some_and(|overlap| overlap.has_changed()) {
-        true => Err(Error::new(Code::QUERY_PLAN_KILLED, message)),
+        true => Err(Error::new(Code::QUERY_PLAN_KILLED, CHANGED)),
         false => Ok(()),
     }
+}
+
+/// Whether that is the error.
+pub(super) fn has_changed(error: &Error) -> bool {
+    error.message == CHANGED
 }
 
 /// The attempts at a read whose first replies do not count.
